@@ -133,7 +133,7 @@ func Parts() []Part {
 			Tables: []string{"domain_owner", "former_part"},
 			Fields: []string{
 				"site.Account User UID Dir Home Root InForce Localhost",
-				"site.Site CreatedAt CreatedBy Restarts Purges Additional SuspendedWithAccount",
+				"site.Site CreatedAt CreatedBy Restarts Purges Additional SuspendedWithAccount SuspendedForSplit",
 				"archive.Site Created",
 				"site.Database Site Own",
 				"dns.Zone IsSite Week Hosts Cuts Texts",

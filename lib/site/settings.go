@@ -54,14 +54,17 @@ func (s *Site) OwnSettings() Settings {
 
 // SetSettings sets what OwnSettings returns.
 func (s *Site) SetSettings(own Settings) {
+	forSplit := s.SuspendedForSplit && own.Suspended
 	s.Settings = own
 	s.SetSuspended(own.Suspended)
+	s.SuspendedForSplit = forSplit
 }
 
 // SetSuspended sets or lifts the site's own suspension. The field Suspended, which is what servers act on, also
 // follows the account.
 func (s *Site) SetSuspended(own bool) {
 	s.Suspended, s.SuspendedWithAccount = own || s.AccountSuspended, !own && s.AccountSuspended
+	s.SuspendedForSplit = false
 }
 
 // SetQuota sets the quota to a size such as "5G", or removes it with "none"; "" changes nothing.

@@ -38,6 +38,7 @@ type Site struct {
 
 	Settings
 	SuspendedWithAccount bool `json:"suspended_with_account,omitempty"` // it is Suspended for no other reason
+	SuspendedForSplit    bool `json:"suspended_for_split,omitempty"`    // its own suspension ends when it has moved to a new account
 }
 
 // What .htaccess files of a site may set, where the web server reads them.

@@ -20,11 +20,13 @@ import (
 
 // Split moves one of an account's sites to a new account, with its mail and zones. It suspends the site, clones it under
 // a provisional name, and then puts the clone in its place with one change. The old account keeps its files and
-// databases. Repeating it after an interruption is safe.
+// databases. If it is interrupted, the next run finishes the move, or else lifts the suspension.
 func (m *Importer) Split(s *site.Site, w await.Flags) (*Result, error) {
 	others, err := sites.OfUser(m.ctx, m.server, s)
 	if err == nil && len(others) == 1 {
-		sites.Verify(m.ctx, m.server, s) // An earlier run may have been interrupted just before that.
+		if s.User == m.User {
+			return &Result{}, m.finishSplit(s, w)
+		}
 		err = fault.Hint(fault.New(fault.Failed, "%s is already the only site of account %s", s.Domain, s.User), "iwx-account show %s", s.User)
 	}
 	if err == nil {
@@ -33,36 +35,75 @@ func (m *Importer) Split(s *site.Site, w await.Flags) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	provisional := s.Domain + ".invalid"
-	if earlier, _ := sites.Find(m.ctx, m.server, provisional); earlier != nil && earlier.User == m.User {
-		m.Again = true
-	} else if _, err := plan.UserForCopy(m.ctx, m.server, s, provisional, m.User); err != nil {
-		return nil, err
-	}
-
-	m.moving = true
-	var result *Result
-	if err = m.suspend(m.ctx, s.Domain, true, w); err == nil {
-		result, err = m.Clone(s, provisional)
-	}
-	if err == nil {
-		err = m.replaceWithClone(s, provisional, w)
-	}
-	if now, _ := sites.Find(context.WithoutCancel(m.ctx), m.server, s.Domain); now != nil && now.User == s.User {
-		err = errors.Join(err, m.suspend(context.WithoutCancel(m.ctx), s.Domain, s.OwnSettings().Suspended, await.Flags{}))
+	result, err := m.move(s, w)
+	ctx := context.WithoutCancel(m.ctx)
+	if now, _ := sites.Find(ctx, m.server, s.Domain); now != nil && now.SuspendedForSplit {
+		err = errors.Join(err, m.suspend(ctx, s.Domain, false, await.Flags{}))
 	}
 	return result, err
 }
 
-// suspend sets a site's own suspension, and releases the lock again.
+// provisionalSuffix follows a site's domain in the name of the clone that will replace it.
+const provisionalSuffix = ".invalid"
+
+func (m *Importer) move(s *site.Site, w await.Flags) (*Result, error) {
+	provisional := s.Domain + provisionalSuffix
+	if earlier, _ := sites.Find(m.ctx, m.server, provisional); earlier != nil && earlier.User == m.User {
+		m.Again = true
+	} else if earlier != nil {
+		return nil, fault.Hint(fault.New(fault.Failed, "the move of %s to account %s is unfinished", s.Domain, earlier.User),
+			"finish it: iwx-account split %s %s\nor discard its copy: iwx-site delete --purge %s", s.Domain, earlier.User, provisional)
+	} else if _, err := plan.UserForCopy(m.ctx, m.server, s, provisional, m.User); err != nil {
+		return nil, err
+	}
+	if err := m.suspend(m.ctx, s.Domain, true, w); err != nil {
+		return nil, err
+	}
+	m.moving = true
+	result, err := m.Clone(s, provisional)
+	if err != nil {
+		return nil, err
+	}
+	return result, m.replaceWithClone(s.Domain, provisional, w)
+}
+
+// finishSplit does what an earlier run may have left undone after the site had moved.
+func (m *Importer) finishSplit(s *site.Site, w await.Flags) error {
+	editor, row, err := cascade.LockSite(m.ctx, m.server, s.Domain)
+	if err != nil {
+		return err
+	}
+	defer editor.Unlock()
+	sites.Verify(m.ctx, m.server, s)
+	m.server.Notef("site %s already belongs to account %s", s.Domain, s.User)
+	return m.removeClone(editor, s.Domain+provisionalSuffix, row.Seq, w)
+}
+
+// removeClone removes the provisional site once the nodes have applied the move, which is entry seq.
+func (m *Importer) removeClone(editor *sites.Editor, provisional string, seq uint64, w await.Flags) error {
+	if err := w.Wait(m.ctx, m.server, seq, sites.Baseline()); err != nil {
+		return err
+	}
+	clone, err := m.server.Store.SiteNamed(m.ctx, provisional)
+	if clone == nil || !clone.Deleted {
+		return err
+	}
+	return editor.Remove(m.ctx, []state.SiteRow{*clone})
+}
+
+// suspend sets or lifts the suspension for a split. One that the administrator has set stays as it is.
 func (m *Importer) suspend(ctx context.Context, domain string, suspended bool, w await.Flags) error {
 	editor, row, err := cascade.LockSite(ctx, m.server, domain)
 	if err != nil {
 		return err
 	}
 	defer editor.Unlock()
+	if row.SuspendedForSplit || !row.OwnSettings().Suspended {
+		row.SetSuspended(suspended)
+		row.SuspendedForSplit = suspended
+	}
 	p, done := plan.New(ctx, editor), "resumed site "
-	if row.SetSuspended(suspended); suspended {
+	if row.OwnSettings().Suspended {
 		done = "suspended site "
 	}
 	if err := p.Put(row.Site); err != nil {
@@ -75,15 +116,14 @@ func (m *Importer) suspend(ctx context.Context, domain string, suspended bool, w
 	return cascade.Apply(ctx, editor, p.Change, done+domain, w)
 }
 
-// replaceWithClone gives a site the account and the database of its clone, and deletes that. original is the site
-// before it was suspended.
-func (m *Importer) replaceWithClone(original *site.Site, provisional string, w await.Flags) error {
+// replaceWithClone gives a site the account and the database of its clone, and deletes that.
+func (m *Importer) replaceWithClone(domain, provisional string, w await.Flags) error {
 	editor, clone, err := cascade.LockSite(m.ctx, m.server, provisional)
 	if err != nil {
 		return err
 	}
 	defer editor.Unlock()
-	row, err := sites.Find(m.ctx, m.server, original.Domain)
+	row, err := sites.Find(m.ctx, m.server, domain)
 	if err != nil {
 		return err
 	}
@@ -91,11 +131,14 @@ func (m *Importer) replaceWithClone(original *site.Site, provisional string, w a
 	if err != nil || len(others) == 1 || row.Deleted {
 		return cmp.Or(err, fault.New(fault.Busy, "sites of account %s were deleted in the meantime", row.User))
 	}
+	if !row.Suspended {
+		return fault.Hint(fault.New(fault.Busy, "site %s was resumed in the meantime, so its copy may be outdated", domain), "iwx-account split %s %s", domain, m.User)
+	}
 	moved, staying := clone.Site, *others[1]
 	moved.Domain, moved.Aliases, moved.Certificate, moved.Challenges = row.Domain, row.Aliases, row.Certificate, row.Challenges
 	moved.Password, moved.Origin, moved.Keys = "", "", moved.Keys[:0] // The old account's logins must not open the new one.
 	moved.AccountSuspended = row.AccountSuspended
-	moved.SetSuspended(clone.Suspended || original.OwnSettings().Suspended)
+	moved.SetSuspended(clone.Suspended || row.OwnSettings().Suspended && !row.SuspendedForSplit)
 	kept := row.DocumentRoot()
 	if own := row.OwnDatabase(); own != nil { // Other sites may use it.
 		server, err := database.Open(m.ctx, m.server)
@@ -133,8 +176,5 @@ func (m *Importer) replaceWithClone(original *site.Site, provisional string, w a
 	if moved.OwnSettings().Suspended {
 		m.server.Hint("the site is still suspended; to bring it online: iwx-site resume " + moved.Domain)
 	}
-	if err := w.Wait(m.ctx, m.server, seq, sites.Baseline()); err != nil {
-		return err
-	}
-	return editor.Remove(m.ctx, []state.SiteRow{*clone})
+	return m.removeClone(editor, provisional, seq, w)
 }
