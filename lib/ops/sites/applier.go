@@ -166,7 +166,11 @@ func (a *applier) serve(ctx context.Context, specs, sites []site.Spec, leftovers
 	if err != nil {
 		return err
 	}
-	changes := append(a.changes(specs, leftovers), log, names)
+	refusals, err := a.web.WithoutHTTPS(sites)
+	if err != nil {
+		return err
+	}
+	changes := append(a.changes(specs, leftovers), log, names, refusals)
 
 	// Skip the reload if nothing changes for the web server, as with a new SSH key.
 	last, err := a.store.Reload(ctx, desired.KindWeb, a.web.Name)

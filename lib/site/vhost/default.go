@@ -228,17 +228,21 @@ func (s *Server) OtherNames(sites []site.Spec) (Change, error) {
 	if !existing.Sets("^http2 ") {
 		text += directive
 	}
-	text += fmt.Sprintf(`server {
+	return Change{Domain: otherNamesFile, Text: text + s.nginxRefusal("names.iwx.invalid", flag, reuseport)}, s.MakeDefaultCertificate()
+}
+
+// nginxRefusal returns a virtual host that answers HTTPS requests for names with status 421. The flags are for listen.
+func (s *Server) nginxRefusal(names, flags, ipv4Flags string) string {
+	return fmt.Sprintf(`server {
 	listen 443 ssl%[2]s%[3]s;
 	listen [::]:443 ssl%[2]s;
 	include conf.d/iwx-*.listen;
-	server_name names.iwx.invalid;
+	server_name %[4]s;
 	ssl_certificate "%[1]s";
 	ssl_certificate_key "%[1]s";
 	return 421;
 }
-`, s.defaultCertificate(), flag, reuseport)
-	return Change{Domain: otherNamesFile, Text: text}, s.MakeDefaultCertificate()
+`, s.defaultCertificate(), flags, ipv4Flags, names)
 }
 
 // http2 returns how this nginx turns on HTTP/2: by a directive since 1.25.1, and before that by a flag in one of

@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -71,9 +70,6 @@ func (p *Plan) checkOverlap(s, before *site.Site, user, ours, theirs string) err
 	case !p.editor.Web.Yields(other.VHost):
 		return fault.Hint(fault.New(fault.Failed, "the virtual host of %s is outdated, and would answer for %s", domain, ours),
 			"update it first: iwx-site edit %s --template %s", domain, other.Template)
-	case before == nil && ours == s.Domain && other.Certificate+other.Challenges != "" && s.Certificate == "":
-		p.Change.Warnings = append(p.Change.Warnings,
-			fmt.Sprintf("https://%s shows site %s until it has a certificate of its own: iwx-site edit %[1]s --tls auto", ours, domain))
 	}
 	return nil
 }
