@@ -24,13 +24,21 @@ func TestSequences(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(2000) {
 		h := &history{Rand: rand.New(rand.NewPCG(seed, 0)), t: t, seed: seed, seen: seen}
-		h.live, h.staging = archive.Describe("ann", nil), archive.Describe("staging", nil)
-		h.addSite(h.live)
-		h.live = h.edited(h.live)
+		for _, user := range []string{"ann", "bob", "eve"} {
+			h.customer = &customer{live: archive.Describe(user, nil), staging: archive.Describe(user+"copy", nil)}
+			h.addSite(h.live)
+			h.live = h.edited(h.live)
+			h.customers = append(h.customers, h.customer)
+		}
 		for range 6 {
+			if h.IntN(3) == 0 { // Staying with one customer for a while gives longer histories.
+				h.customer = pick(h, h.customers)
+			}
+			others := h.others()
 			h.past = append(h.past, h.live)
 			h.live = h.edited(h.live)
 			pick(h, []func(){h.rollBack, h.rollBack, h.refresh, h.move, h.clone, h.deleteAndRestore, h.apply})()
+			h.checkOthers(others)
 		}
 	}
 	for _, c := range []struct {
@@ -48,13 +56,41 @@ func TestSequences(t *testing.T) {
 
 type history struct {
 	*rand.Rand
-	t             *testing.T
-	seed          uint64
-	seen          map[string]int
-	count         int
+	t         *testing.T
+	seed      uint64
+	seen      map[string]int
+	count     int
+	customers []*customer
+	*customer // the one whose turn it is
+	last      *Plan
+}
+
+type customer struct {
 	live, staging *archive.Account
 	past          []*archive.Account
-	last          *Plan
+}
+
+// others returns the values of every account except the current customer's live one.
+func (h *history) others() map[*archive.Account]values {
+	all := map[*archive.Account]values{}
+	for _, c := range h.customers {
+		if all[c.staging] = flatten(c.staging); c != h.customer {
+			all[c.live] = flatten(c.live)
+		}
+	}
+	return all
+}
+
+// checkOthers fails if a step has changed another account through shared memory, or has taken one of its parts.
+func (h *history) checkOthers(before map[*archive.Account]values) {
+	result := flatten(h.last.After)
+	for a, then := range before {
+		changed := differences(then, flatten(a))
+		h.require(changed == nil, "account "+a.User+" has changed", changed)
+		for at := range then {
+			h.require(a.User == h.last.After.User || result[at] == nil, "taken from account "+a.User, at)
+		}
+	}
 }
 
 func pick[T any](h *history, list []T) T { return list[h.IntN(len(list))] }
@@ -73,7 +109,7 @@ func (h *history) name(format string) string {
 }
 
 func (h *history) addDatabase(a *archive.Account) string {
-	a.Databases = append(a.Databases, site.Database{Name: h.name("ann_%d"), Password: h.name("secret%d")})
+	a.Databases = append(a.Databases, site.Database{Name: h.name(a.User + "_%d"), Password: h.name("secret%d")})
 	return a.Databases[len(a.Databases)-1].Name
 }
 
@@ -276,9 +312,14 @@ func (h *history) rollBack() {
 // refresh imports an archive into the existing account. Its author has added what no import may accept.
 func (h *history) refresh() {
 	want, before := h.edited(pick(h, h.past)), flatten(h.live)
-	want.DatabaseUsers = append(want.DatabaseUsers, site.DatabaseUser{Name: h.name("greedy%d"), Hash: "*", Grants: map[string]string{"bob": "ALL"}})
+	other := pick(h, lists.Filter(h.customers, func(c *customer) bool { return c != h.customer })).live
+	grants := map[string]string{other.User: "ALL"}
+	for _, d := range other.Databases {
+		grants[d.Name] = "ALL"
+	}
+	want.DatabaseUsers = append(want.DatabaseUsers, site.DatabaseUser{Name: h.name("greedy%d"), Hash: "*", Grants: grants})
 	for i := range want.Addresses {
-		want.Addresses[i].SendAs, want.Zones[0].Key = []string{"@bob.example"}, &dns.SigningKey{}
+		want.Addresses[i].SendAs, want.Zones[0].Key = []string{"@" + pick(h, append(other.Domains(), other.Sites[0].Domain))}, &dns.SigningKey{}
 	}
 	after, changed := h.run(Request{Op: Import, Have: h.live, Want: want})
 	for _, at := range changed {
@@ -290,14 +331,14 @@ func (h *history) refresh() {
 
 // move exports the account, deletes it, and imports it.
 func (h *history) move() {
-	after, _ := h.run(Request{Op: Import, Have: archive.Describe("ann", nil), Want: h.live})
+	after, _ := h.run(Request{Op: Import, Have: archive.Describe(h.live.User, nil), Want: h.live})
 	lost := differences(flatten(h.live), flatten(after))
 	h.require(lost == nil, "lost in the move", lost)
 	h.live = after
 }
 
 func (h *history) clone() {
-	want := CopyOf(h.live, h.staging, "staging.example")
+	want := CopyOf(h.live, h.staging, h.staging.User+".example")
 	for i, d := range want.Databases {
 		if d.Password == "" {
 			want.Databases[i].Password = h.name("copy%d")
@@ -315,7 +356,7 @@ func (h *history) clone() {
 func (h *history) deleteAndRestore() {
 	without := h.live.Copy()
 	if deleteSite(without, h.IntN(len(without.Sites))); len(without.Sites) == 0 {
-		without = archive.Describe("ann", nil)
+		without = archive.Describe(h.live.User, nil)
 	}
 	after, _ := h.run(Request{Op: Restore, Have: without, Want: h.live})
 	lost := differences(flatten(h.live), flatten(after))

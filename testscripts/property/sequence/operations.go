@@ -42,9 +42,13 @@ func operations() []operation {
 }
 
 // site chooses a site, and lets the step change its account.
-func (r *run) site() fact {
-	name := r.pick(r.now.names("", "sites")...)
-	s := *lists.Find(r.now.parts("", "sites"), func(s fact) bool { return s.name == name })
+func (r *run) site() fact { return r.siteAmong(1) }
+
+// siteAmong is like site, but only considers accounts with at least n sites.
+func (r *run) siteAmong(n int) fact {
+	suitable := lists.Filter(r.now.parts("", "sites"), func(s fact) bool { return len(r.now.parts(s.user, "sites")) >= n })
+	name := r.pick(lists.Map(suitable, func(s fact) string { return s.name })...)
+	s := *lists.Find(suitable, func(s fact) bool { return s.name == name })
 	r.users = append(r.users, s.user)
 	return s
 }
@@ -232,15 +236,12 @@ func (r *run) clone() {
 }
 
 func (r *run) split() {
-	s, before := r.site(), r.now
-	if len(r.now.parts(s.user, "sites")) == 1 {
-		panic(skip{})
-	}
+	s, before := r.siteAmong(2), r.now
 	r.forget(s)
-	moved, kills := fact{r.newUser(), "sites", s.name, ""}, r.kills
+	moved := fact{r.newUser(), "sites", s.name, ""}
 	r.do("iwx-account split %s %s --yes", s.name, moved.user)
 	r.checkCopy(before, s, moved)
-	if r.kills == kills && r.now.isOffline(moved) != before.isOffline(s) {
+	if r.now.isOffline(moved) != before.isOffline(s) {
 		failf("the suspension of %s has changed", s.name)
 	}
 	for f, value := range before {
@@ -354,10 +355,7 @@ func (r *run) exportAndImport() {
 }
 
 func (r *run) deleteSite() {
-	s, before := r.site(), r.now
-	if len(r.now.parts(s.user, "sites")) == 1 {
-		panic(skip{})
-	}
+	s, before := r.siteAmong(2), r.now
 	if r.roll("back", 2) == 0 {
 		r.forget(s)
 		r.do("iwx-site delete %s --purge --yes", s.name)

@@ -32,6 +32,7 @@ func Main(args []string) {
 	first := flags.Uint64("seed", 1, "the first seed")
 	count := flags.Uint64("seeds", 1, "the number of seeds")
 	length := flags.Int("steps", 20, "the number of steps for each seed")
+	each := flags.Bool("each", false, "run every operation in turn, instead of random ones")
 	limit := flags.Duration("for", time.Hour, "start no further step after this time")
 	shrinking := flags.Duration("shrink", 2*time.Minute, "the time to spend on shrinking a failure")
 	_ = flags.Parse(args)
@@ -42,11 +43,20 @@ func Main(args []string) {
 	c := &cluster{took: map[string]time.Duration{}, done: map[string]int{}}
 	end, failed := time.Now().Add(*limit), false
 	for seed := *first; seed < *first+*count && time.Now().Before(end); seed++ {
-		r := c.play(generate(seed), *length, end)
+		steps := generate(seed, *each)
+		if *each {
+			*length = len(steps)
+		}
+		r := c.play(steps, *length, end)
 		fmt.Printf("seed %d: %d steps, %d killed\n", seed, len(r.played), r.kills)
 		if r.failure != nil {
 			failed, r = true, c.shrink(r, time.Now().Add(*shrinking))
 			log.Printf("seed %d fails after\n\t%s\n%s\nThe last step printed:\n%s", seed, strings.Join(r.commands, "\n\t"), r.failure.text, r.said)
+		}
+	}
+	for _, o := range operations() {
+		if *each && !failed && c.done[o.name] == 0 {
+			log.Fatalf("operation %s found no suitable account", o.name)
 		}
 	}
 	if fmt.Println(c.done); failed {
@@ -61,13 +71,22 @@ type step struct {
 	seed uint64
 }
 
-func generate(seed uint64) []step {
+func generate(seed uint64, each bool) []step {
 	random, all := rand.New(rand.NewPCG(seed, 0)), operations()
 	var weighted []operation
 	for _, o := range all {
 		weighted = append(weighted, slices.Repeat([]operation{o}, o.weight)...)
 	}
 	steps := []step{{all[0], random.Uint64()}, {all[0], random.Uint64()}} // two customers
+	if each {
+		for _, o := range all[1:] {
+			if o.name == "delete-site" { // The split has taken the additional site away.
+				steps = append(steps, step{all[1], random.Uint64()})
+			}
+			steps = append(steps, step{o, random.Uint64()})
+		}
+		return steps
+	}
 	for range 100_000 {
 		steps = append(steps, step{weighted[random.IntN(len(weighted))], random.Uint64()})
 	}
