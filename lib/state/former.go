@@ -119,6 +119,24 @@ func (s *Store) SitesAt(ctx context.Context, user string, at time.Time) (list []
 	return list, err
 }
 
+// TakenOver returns when a domain last passed from the site of one account to that of another, according to the
+// baseline, or the zero time if it never has. Earlier log lines belong to the previous owner.
+func (s *Store) TakenOver(ctx context.Context, domain string) (at time.Time, err error) {
+	var owner site.Account
+	err = s.view(ctx, func(t *tx) error {
+		return t.eachOrdered(`"domain":"`+domain+`"`, func(_ uint64, queued time.Time, spec site.Spec) {
+			if spec.Domain != domain {
+				return
+			}
+			if owner.User != "" && (spec.User != owner.User || spec.UID != owner.UID) {
+				at = queued
+			}
+			owner = spec.Account
+		})
+	})
+	return at, err
+}
+
 // SharedWildcard reports whether a site has ever been below a wildcard while its owner had that alias, according to the
 // baseline. Either may have been renamed since.
 func (s *Store) SharedWildcard(ctx context.Context, wildcard string, owner, guest *site.Site) (shared bool, err error) {

@@ -187,7 +187,10 @@ func (r *Reader) exchange() (lines []Line, err error) {
 		}
 		if page != nil {
 			for _, line := range page.Lines {
-				lines = append(lines, Line{line, s.name})
+				// If the clock was set back, hiding too much is better than showing another customer's lines.
+				if s.php != nil || wait.Ago(time.UnixMilli(line.At), request.Since) == 0 {
+					lines = append(lines, Line{line, s.name})
+				}
 			}
 			s.after, s.asked, s.complete = page.Next, "", s.complete || !page.More
 			request.Lines, request.After = 0, s.after

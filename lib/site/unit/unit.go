@@ -218,6 +218,9 @@ func (u Units) Put(ctx context.Context, specs []site.Spec) (leftovers bool, err 
 					want.Services, leftovers = append(want.Services, old), true
 				}
 			}
+		} else if err := os.RemoveAll(filepath.Join(u.SiteCache, want.Key)); err != nil {
+			// User names and UIDs can be reused, so a deleted site may have left compiled scripts under this key.
+			return false, fault.Errorf("site %s: %w", spec.Domain, err)
 		}
 		changes[spec.Domain] = want
 	}

@@ -42,6 +42,9 @@ type Request struct {
 	Lines  int    `json:"lines,omitempty"` // the last ones in each log
 	After  string `json:"after,omitempty"` // instead: all lines after a page, its Next
 
+	// Since hides the web servers' earlier lines. The manager applies it, so that it holds for older nodes too.
+	Since time.Time `json:"-"`
+
 	// Lines of mail servers instead, see mailserver.Read.
 	Mail    string      `json:"mail,omitempty"`
 	Address string      `json:"address,omitempty"`

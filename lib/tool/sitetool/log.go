@@ -30,7 +30,11 @@ func (v *logVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	r, err := logs.Open(c, server, weblog.Request{Domain: row.Domain, Lines: v.Lines})
+	takenOver, err := server.Store.TakenOver(c, row.Domain)
+	if err != nil {
+		return err
+	}
+	r, err := logs.Open(c, server, weblog.Request{Domain: row.Domain, Lines: v.Lines, Since: takenOver})
 	if err != nil {
 		return err
 	}

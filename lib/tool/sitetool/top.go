@@ -14,6 +14,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
+	"iwx/lib/sys/wait"
 )
 
 type topVerb struct {
@@ -67,7 +68,11 @@ func (v *topVerb) costs(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	request := weblog.CostRequest{Domain: row.Domain, Within: v.Since}
+	takenOver, err := server.Store.TakenOver(c, row.Domain)
+	if err != nil {
+		return err
+	}
+	request := weblog.CostRequest{Domain: row.Domain, Within: min(v.Since, wait.Ago(takenOver, c.Now()))}
 	answers, missing, err := logs.AskAll(c, server, weblog.CostService, request, v.Within, func(a weblog.Costs) string { return a.Error })
 	if err != nil {
 		return err
