@@ -172,7 +172,7 @@ func (m *Importer) replaceWithClone(domain, provisional string, w await.Flags) e
 	}
 	sites.Verify(m.ctx, m.server, &moved)
 	sites.PauseDatabases(m.ctx, m.server, &staying)
-	m.server.Notef("account %s keeps the cron jobs, SSH keys and SFTP password, and its copy of %s", staying.User, kept)
+	m.server.Notef("account %s keeps the cron jobs, SSH keys, SFTP password and database users, and its copy of %s", staying.User, kept)
 	if moved.OwnSettings().Suspended {
 		m.server.Hint("the site is still suspended; to bring it online: iwx-site resume " + moved.Domain)
 	}
