@@ -342,13 +342,7 @@ func (r *run) exportAndImport() {
 	}
 	must("test ! -e %s", home(user))
 	r.do("iwx-site import --archive account.tar --yes")
-	// An archive may only have the domains of its own sites, so the export has to name the others.
-	expected := maps.Clone(before)
-	maps.DeleteFunc(expected, func(f fact, _ string) bool {
-		domain := mail.Domain(f.name)
-		return f.user == user && before[fact{user, "sites", domain, ""}] == "" && strings.Contains(r.said, domain+", because no site")
-	})
-	r.checkBack(expected, "dns_providers")
+	r.checkBack(before, "dns_providers")
 	if names := r.now.names(user, "dns_providers"); names != nil {
 		failf("an import has brought the provider logins of %s", names)
 	}
