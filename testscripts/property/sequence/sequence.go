@@ -80,6 +80,10 @@ func generate(seed uint64, each bool) []step {
 	steps := []step{{all[0], random.Uint64()}, {all[0], random.Uint64()}} // two customers
 	if each {
 		for _, o := range all[1:] {
+			if o.name == "clone" { // To save time, the copy is the second customer.
+				steps[1].operation = o
+				continue
+			}
 			if o.name == "delete-site" { // The split has taken the additional site away.
 				steps = append(steps, step{all[1], random.Uint64()})
 			}
