@@ -409,8 +409,8 @@ func checkAddress(a *mail.Address) (err error) {
 	if a.IsAlias() && (a.Hash != "" || len(a.Forward) > 0) {
 		return fmt.Errorf("an alias has neither hash nor forward")
 	}
-	if a.IsAlias() && (a.SpamToInbox || len(a.SendAs)+len(a.Allow)+len(a.Block) > 0) {
-		return fmt.Errorf("only a mailbox can have send_as, spam_to_inbox, allow or block")
+	if a.IsAlias() && (a.SpamToInbox || a.Discard || len(a.SendAs)+len(a.Allow)+len(a.Block) > 0) {
+		return fmt.Errorf("only a mailbox can have send_as, spam_to_inbox, discard, allow or block")
 	}
 	if err := cmp.Or(a.Normalize(), atMost("send_as addresses", len(a.SendAs), mail.MaxSendAs)); err != nil {
 		return err

@@ -202,6 +202,7 @@ func (b *bounds) status(s *Status) {
 		b.length("bytes in the path of a mount", len(m.Path), converge.MaxName)
 		b.texts(&m.Error)
 	}
+	b.texts(&s.LateMail.To, &s.LateMail.Reason)
 	b.length("mail limits", len(s.MailLimits), converge.MaxItems)
 	for i := range s.MailLimits {
 		b.texts(&s.MailLimits[i].What, &s.MailLimits[i].Raise)

@@ -73,8 +73,9 @@ type Status struct {
 	Mirror *MirrorStatus `json:"mirror,omitempty"` // nil unless it is the standby
 	Full   []string      `json:"full,omitempty"`   // where its disks are mounted that are nearly full
 
-	Failover   *failover.Report `json:"failover,omitempty"`    // nil from an earlier version
-	Reboot     *RebootStatus    `json:"reboot,omitempty"`      // likewise
+	Failover   *failover.Report `json:"failover,omitempty"` // nil from an earlier version
+	Reboot     *RebootStatus    `json:"reboot,omitempty"`   // likewise
+	LateMail   mail.Late        `json:"late_mail,omitzero"`
 	MailLimits []mail.Load      `json:"mail_limits,omitempty"` // those that its mail servers have nearly reached
 	OpenProxy  bool             `json:"open_proxy,omitempty"`  // see mailserver.ProxyIsOpen
 

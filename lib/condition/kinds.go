@@ -57,6 +57,8 @@ const (
 	KindMailLimit   = "mail limit"   // the mail server is close to one of its own limits
 	KindMailProxy   = "mail proxy"   // the ports for the PROXY protocol are unprotected
 	KindHeldMail    = "held mail"    // messages are waiting for the administrator
+	KindLateMail    = "late mail"    // messages have been deferred for too long
+	KindMailGrant   = "mail grant"   // sites are not signed for the mail domain that they are in
 	KindSmartHost   = "smart host"   // the smart host does not accept mail
 )
 

@@ -103,7 +103,7 @@ func Parts() []Part {
 				"archive.Account MailDomains Addresses",
 				"archive.MailDomain Name SendOnly",
 				"mail.Lists Allow Block",
-				"mail.Address Name To Quota Suspended Hourly Created Forward SendAs SpamToInbox",
+				"mail.Address Name To Quota Suspended Hourly Created Forward SendAs SpamToInbox Discard",
 			},
 		},
 		{

@@ -3,6 +3,7 @@
 package mail
 
 import (
+	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -31,6 +32,7 @@ type Address struct {
 	SendAs []string `json:"send_as,omitempty"`
 
 	SpamToInbox bool `json:"spam_to_inbox,omitempty"` // for POP3, which does not show Junk
+	Discard     bool `json:"discard,omitempty"`       // Incoming mail is accepted, but not stored.
 	Lists
 }
 
@@ -93,6 +95,19 @@ type Directory struct {
 
 	// SuspendedUsers has the customer of each domain whose whole account is suspended. Only the manager has it.
 	SuspendedUsers map[string]string `json:"-"`
+
+	Owners map[string]string   `json:"-"` // the user of each site name and mail domain that has one; only the manager has them
+	Grants map[string][]string `json:"-"` // further domains or "*" by user, which each server reads from its Postfix
+
+	// ReplacesSenders says that the manager replaces an envelope sender that a site may not use, so sendmail(1) need not
+	// refuse it. Version 0.1 does not.
+	ReplacesSenders bool `json:"replaces_senders,omitempty"`
+}
+
+// HasFilter reports whether this server has rspamd.
+func HasFilter() bool {
+	_, err := exec.LookPath("rspamd")
+	return err == nil
 }
 
 // IsSuspended reports whether a mailbox is suspended, by itself or with its customer.
@@ -124,4 +139,13 @@ type Load struct {
 	Used  int    `json:"used"`
 	Limit int    `json:"limit"`
 	Raise string `json:"raise"` // how to raise the limit
+}
+
+// Late describes the mail that has waited too long in a server's queue.
+type Late struct {
+	Messages   int       `json:"messages"`
+	Since      time.Time `json:"since"`
+	To         string    `json:"to"`                   // of the newest
+	Reason     string    `json:"reason"`               // likewise
+	Widespread bool      `json:"widespread,omitempty"` // A mistyped address does not explain it.
 }

@@ -19,16 +19,19 @@ import (
 
 // SmartHost is the server through which all mail leaves the cluster. It is always reached with TLS.
 type SmartHost struct {
-	Host        string `json:"host"`           // a name or an IP address
-	Port        string `json:"port"`           // 465 means implicit TLS, and any other STARTTLS
-	User        string `json:"user,omitempty"` // "" for a server that needs no login
+	Host        string `json:"host"`                   // a name or an IP address
+	Port        string `json:"port"`                   // see ImplicitTLS
+	SMTPS       bool   `json:"smtps,omitempty"`        // implicit TLS on another port than 465
+	TestAddress string `json:"test_address,omitempty"` // the sender and recipient of tests; "" for the default
+	User        string `json:"user,omitempty"`         // "" for a server that needs no login
 	Password    string `json:"password,omitempty"`
 	Fingerprint string `json:"fingerprint,omitempty"` // see ParseFingerprint
 	SPF         string `json:"spf,omitempty"`         // the mechanisms that its operator asks for; "" if they are not known
 }
 
-// ParseSmartHost reads "HOST[:PORT]", also in Postfix's form "[HOST]:PORT" or after smtp:// or smtps://.
-func ParseSmartHost(text string) (*SmartHost, error) {
+// ParseSmartHost reads "HOST[:PORT]", also in Postfix's form "[HOST]:PORT" or after smtp:// or smtps://. If that is the
+// host of present, which may be nil, the result has all its settings that the text does not give.
+func ParseSmartHost(text string, present *SmartHost) (*SmartHost, error) {
 	scheme, rest, found := strings.Cut(strings.TrimSpace(text), "://")
 	if !found {
 		scheme, rest = "smtp", scheme
@@ -48,14 +51,23 @@ func ParseSmartHost(text string) (*SmartHost, error) {
 	if _, notIP := netip.ParseAddr(h.Host); notIP != nil {
 		h.Host, err = site.ParseDomain(h.Host)
 	}
-	return h, err
+	if h.SMTPS = scheme == "smtps" && h.Port != usual; present == nil || present.Host != h.Host {
+		return h, err
+	}
+	kept := *present
+	if found || u.Port() != "" && h.Port != kept.Port {
+		kept.Port, kept.SMTPS = h.Port, h.SMTPS
+	}
+	return &kept, err
 }
 
-// String returns the host and port.
-func (h *SmartHost) String() string { return net.JoinHostPort(h.Host, h.Port) }
+// String returns the host and port, with the scheme if the port does not imply it.
+func (h *SmartHost) String() string {
+	return map[bool]string{true: "smtps://"}[h.SMTPS] + net.JoinHostPort(h.Host, h.Port)
+}
 
 // ImplicitTLS reports whether a connection begins with TLS: RFC 8314.
-func (h *SmartHost) ImplicitTLS() bool { return h.Port == "465" }
+func (h *SmartHost) ImplicitTLS() bool { return h.SMTPS || h.Port == "465" }
 
 // SPFTerms returns the mechanisms with which an SPF record allows the smart host. Unless its operator has named them,
 // it is assumed to send from the addresses at which it receives.

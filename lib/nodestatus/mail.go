@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"iwx/lib/condition"
 	"iwx/lib/local"
@@ -17,44 +18,61 @@ import (
 	"iwx/lib/sys/human"
 )
 
-// manyHeld is the number of held messages from which a note becomes a warning.
-const manyHeld = 1000
+// The note on held messages becomes a warning at this number or age.
+const manyHeld, longHeld = 1000, 7 * 24 * time.Hour
 
 // Mail returns the conditions of the cluster's mail. Only the manager can tell.
 func Mail(ctx context.Context, server *local.Server) []condition.Condition {
 	list := append(limitedSenders(ctx, server), mailLimits(mailserver.NearLimits(ctx, server.Root, true))...)
 	list = append(list, openProxy(mailserver.ProxyIsOpen(server.Root))...)
-	backlog, err := mailserver.ReadBacklog(ctx, server.Root, filepath.Join(server.Run, "mail-backlog"))
+	if sites := mailserver.Ungranted(server.Root); len(sites) > 0 {
+		list = append(list, condition.Condition{Kind: condition.KindMailGrant, State: "missing", Advice: true,
+			Detail: "not signed: " + human.JoinAtMost(sites, 20) + "; see Grants in iwx-mail-server(7)"})
+	}
+	backlog, err := mailserver.ReadBacklog(ctx, server.Root, filepath.Join(server.Run, "mail-backlog"), server.Now())
 	if err != nil {
 		return append(list, condition.Condition{Kind: condition.KindHeldMail, State: "unknown", Severity: condition.Unknown, Detail: fault.Message(err)})
 	}
-	return slices.Concat(list, heldMail(backlog.Held), smartHost(backlog.Refused))
+	return slices.Concat(list, heldMail(backlog.Held, server.Now()), smartHost(backlog.Refused), lateMail(backlog.Late.AsLate()))
 }
 
 // heldMail returns a warning for each account that has mail on hold, since its owner takes that for sent. Spam and other
 // messages get a note each.
-func heldMail(held map[string]mailserver.Pile) (list []condition.Condition) {
+func heldMail(held map[string]mailserver.Pile, now time.Time) (list []condition.Condition) {
 	for _, name := range slices.Sorted(maps.Keys(held)) {
 		pile := held[name]
 		c := condition.Condition{Kind: condition.KindHeldMail, Item: name, State: "held", Detail: human.Count(len(pile.IDs), "message", "messages")}
 		if strings.Contains(name, "@") {
 			c.Severity, c.Since, c.Detail = condition.Warning, pile.Since, c.Detail+" ("+pile.Reason+")"
 			c.Hint = fmt.Sprintf("see what is held: iwx-mail queue\nto deliver it: iwx-mail release %[1]s\nto delete it: iwx-mail discard %[1]s", name)
-		} else if c.Detail, c.Advice = c.Detail+", see iwx-mail queue", len(pile.IDs) < manyHeld; !c.Advice {
-			c.Severity, c.Hint = condition.Warning, "deliver it with iwx-mail release, or delete it with iwx-mail discard"
+		} else if c.Detail, c.Advice = c.Detail+", see iwx-mail queue", len(pile.IDs) < manyHeld && now.Sub(pile.Since) < longHeld; !c.Advice {
+			c.Severity, c.Since, c.Hint = condition.Warning, pile.Since, "deliver it with iwx-mail release, or delete it with iwx-mail discard"
 		}
 		list = append(list, c)
 	}
 	return list
 }
 
-// smartHost returns a warning if mail waits because the login or TLS fails at the smart host.
+// lateMail reports the mail that has waited too long. It is only a note while a mistyped address could explain it.
+func lateMail(late mail.Late) []condition.Condition {
+	if late.Messages == 0 {
+		return nil
+	}
+	c := condition.Condition{Kind: condition.KindLateMail, State: "deferred", Since: late.Since, Advice: !late.Widespread,
+		Detail: human.Count(late.Messages, "message", "messages") + " in iwx-mail queue, the last to " + late.To + ": " + late.Reason}
+	if !c.Advice {
+		c.Severity, c.Hint = condition.Warning, "iwx-mail queue -o id,to,reason\nto give up on a message: iwx-mail discard ID"
+	}
+	return []condition.Condition{c}
+}
+
+// smartHost returns a warning if the smart host is down, or refuses most mail.
 func smartHost(refused mailserver.Pile) []condition.Condition {
 	if len(refused.IDs) == 0 {
 		return nil
 	}
 	return []condition.Condition{{Kind: condition.KindSmartHost, State: "failing", Severity: condition.Warning, Since: refused.Since,
-		Detail: human.Count(len(refused.IDs), "message is", "messages are") + " deferred: " + refused.Reason, Hint: "iwx-mail smart-host show"}}
+		Detail: "mail to " + refused.To + " was " + refused.Reason, Hint: "iwx-mail smart-host show\nsee which mail is affected: iwx-mail log"}}
 }
 
 // mailLimits returns a warning for each limit that a server has nearly reached.

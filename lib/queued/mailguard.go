@@ -35,10 +35,17 @@ func (d *daemonBase) relayMailGuard(ctx context.Context) error {
 	}})
 }
 
-// watchMailLimits keeps the node's report of nearly reached mail limits up to date, until ctx ends.
+// watchMailLimits keeps the node's report of nearly reached mail limits and late mail up to date, until ctx ends.
 func (n *nodeDaemon) watchMailLimits(ctx context.Context) error {
 	var reported []mail.Load
-	for wait.Sleep(ctx, 10*time.Second) == nil {
+	n.lateMail.Store(&mail.Late{})
+	for round := 0; wait.Sleep(ctx, 10*time.Second) == nil; round++ {
+		if before := *n.lateMail.Load(); round%12 == 0 { // Listing the queue costs more than the rest.
+			if late := mailserver.ReadLate(ctx, n.Root, before, n.ctx.Now()); late != before {
+				n.lateMail.Store(&late)
+				n.replayer.WakeReporter()
+			}
+		}
 		if loads := mailserver.NearLimits(ctx, n.Root, false); !slices.Equal(loads, reported) {
 			reported = loads
 			n.mailLimits.Store(&loads)

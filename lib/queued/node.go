@@ -61,6 +61,7 @@ type nodeDaemon struct {
 	checked   lastCheck
 	sentry    *sentry
 
+	lateMail   atomic.Pointer[mail.Late]
 	mailLimits atomic.Pointer[[]mail.Load] // see watchMailLimits
 }
 
@@ -173,6 +174,9 @@ func (n *nodeDaemon) extend(s *cluster.Status) {
 	n.channel.extend(s)
 	s.Mirror, s.Full, s.Failover = n.mirrored.Load(), n.FullDisks(), n.sentry.current()
 	s.Reboot, s.OpenProxy = maintenance.Report(n.Paths), mailserver.ProxyIsOpen(n.Root)
+	if late := n.lateMail.Load(); late != nil {
+		s.LateMail = *late
+	}
 	if loads := n.mailLimits.Load(); loads != nil {
 		s.MailLimits = *loads
 	}

@@ -112,11 +112,18 @@ func (t *tx) mailSites() ([]mail.Site, error) {
 // certificates.
 func (s *Store) Mail(ctx context.Context) (*mail.Directory, error) {
 	d, err := s.MailAsEntered(ctx)
-	if err == nil {
-		for i := range d.Addresses {
-			d.Addresses[i].Suspended = d.IsSuspended(&d.Addresses[i])
+	if err != nil {
+		return nil, err
+	}
+	for i := range d.Addresses {
+		d.Addresses[i].Suspended = d.IsSuspended(&d.Addresses[i])
+	}
+	d.Addresses, d.ReplacesSenders, d.Owners = mail.Expand(d.Addresses), mail.HasFilter(), map[string]string{}
+	owners, err := s.Owners(ctx)
+	for _, name := range slices.AppendSeq(slices.Concat(d.Domains, d.SendOnly), maps.Keys(owners)) {
+		if user := owners.Of(name).User; user != "" {
+			d.Owners[name] = user
 		}
-		d.Addresses = mail.Expand(d.Addresses)
 	}
 	return d, err
 }

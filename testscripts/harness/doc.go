@@ -41,7 +41,7 @@
 //	httpd ROOT ADDR      start an apache2 as httpd there, with the files of its packages
 //	mail ROOT ADDR       start a dovecot and a postfix
 //	freshmail ROOT ADDRS  the same, for iwx-mail to configure
-//	rspamd ROOT ADDR     start a rspamd with the configuration below ROOT
+//	rspamd ROOT ADDR     start a rspamd with the configuration below ROOT; further arguments enable built-in modules
 //	formerimap ROOT ADDR SETTINGS  start an IMAP server to import from
 //	mariadbd ROOT ADDR [OPTION...]  start an empty MariaDB
 //	mysqld ROOT ADDR [OPTION...]  start an empty MySQL from $IWX_MYSQL, as a managed service; see mariadb.go

@@ -43,6 +43,7 @@ smtp unix - - n - - smtp
 relay unix - - n - - smtp
 showq unix n - n - - showq
 error unix - - n - - error
+discard unix - - n - - discard
 retry unix - - n - - error
 local unix - n n - - local
 lmtp unix - - n - - lmtp
@@ -85,11 +86,12 @@ func freshMail(ts *testscript.TestScript, neg bool, args []string) {
 // rspamd runs a rspamd with the configuration of the distribution, and that below a root directory. It asks only a
 // name server at its address, where a script may have one.
 func rspamd(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) != 2 {
-		ts.Fatalf("usage: rspamd ROOT ADDR")
+	if neg || len(args) < 2 {
+		ts.Fatalf("usage: rspamd ROOT ADDR [MODULE...]")
 	}
+	filters := strings.Join(append([]string{"dkim"}, args[2:]...), ",") // The other built-in modules slow down its start.
 	root := ts.MkAbs(args[0])
-	layOut(ts, args, "etc/rspamd/override.d/options.inc", "dns {\n  nameserver = [\"ADDR:53\"];\n}\nfilters = \"dkim\";\nurl_tld = \"ROOT/run/rspamd/suffixes\";\ndisable_hyperscan = true;\ncontrol_socket = \"ROOT/run/rspamd/control mode=0600\";\n", "run/rspamd")
+	layOut(ts, args, "etc/rspamd/override.d/options.inc", "dns {\n  nameserver = [\"ADDR:53\"];\n}\nfilters = \""+filters+"\";\nurl_tld = \"ROOT/run/rspamd/suffixes\";\ndisable_hyperscan = true;\ncontrol_socket = \"ROOT/run/rspamd/control mode=0600\";\n", "run/rspamd")
 	layOut(ts, args, "run/rspamd/suffixes", "example\norg\n")                           // it would compile all of them for a minute
 	for _, module := range []string{"asn", "fuzzy_check", "phishing", "rbl", "surbl"} { // they ask servers elsewhere
 		layOut(ts, args, "etc/rspamd/override.d/"+module+".conf", "enabled = false;\n")

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -45,7 +46,7 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	if len(settings) > 0 || is != DovecotConf(s.Places, s.spec, s.dovecot) || len(s.filterFiles()) > 0 {
 		return "configure Dovecot and Postfix for the cluster's mail", nil
 	}
-	if digest, _ := atomicfile.ReadText(s.applied()); digest != item.Digest() {
+	if digest, _ := atomicfile.ReadText(s.applied()); digest != item.Digest() || s.grantsChanged(ctx) {
 		return "update the mail addresses in Dovecot and Postfix", nil
 	}
 	if is, _ := os.ReadFile(s.clusterCertificate()); !bytes.Equal(is, s.identity.Certificate) {
@@ -107,7 +108,7 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err != nil {
 		return err
 	}
-	route, _ := atomicfile.ReadText(s.Table(smartHost))
+	routes := s.routes()
 	if err := s.writeData(ctx, d); err != nil {
 		return err
 	}
@@ -133,7 +134,7 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 		return err
 	}
 	need.dovecot = need.dovecot || secured // Postfix notices a new table of certificates by itself
-	if is, _ := atomicfile.ReadText(s.Table(smartHost)); is != route {
+	if !slices.Equal(s.routes(), routes) {
 		need.postfix = true // or its resolver would keep the former route for some seconds
 	}
 	if interrupted != nil {
@@ -155,6 +156,15 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 		s.dovecot.raiseInotify()
 	}
 	return errors.Join(companions, closeSMTP(ctx, s.spec.SendmailOnly), s.guardProxy(ctx, s.spec.Proxy), a.startFailed(ctx))
+}
+
+// routes returns the lines of the tables that decide whether mail stays here, leaves or is discarded.
+func (p Places) routes() (lines []string) {
+	for _, name := range []string{smartHost, "domains", "transport"} {
+		text, _ := atomicfile.ReadText(p.Table(name))
+		lines = slices.AppendSeq(lines, strings.Lines(text))
+	}
+	return slices.DeleteFunc(lines, func(line string) bool { return strings.HasSuffix(line, " :\n") }) // the default route
 }
 
 // failedUnits returns the failed units of Postfix and Dovecot, unless mail is meant to be down. On Debian 12, Postfix runs

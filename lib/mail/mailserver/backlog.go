@@ -1,6 +1,7 @@
 package mailserver
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -11,15 +12,17 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/mail"
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
+	"iwx/lib/sys/wait"
 )
 
-// Backlog is the queued mail that does not leave until the administrator acts.
+// Backlog is the mail that does not get through.
 type Backlog struct {
 	Held    map[string]Pile // by account, Spam, or "" for the rest
-	Refused Pile            // deferred because the login or TLS fails at the smart host
+	Late    Pile            // deferred for more than an hour
+	Refused Pile            // the latest failures at the smart host, if they are its fault
 
 	HeldVersion, DeferredVersion string // of the queues that were read
 }
@@ -29,7 +32,13 @@ type Pile struct {
 	IDs    []string
 	Since  time.Time // when the oldest arrived
 	Reason string    // of the newest
+	To     string    // the recipient of the newest
+	Size   int       // counts a message once for each recipient
+	Mixed  bool      // There are different recipients.
 }
+
+// Widespread reports whether a pile is more than a mistyped address or two would explain.
+func (p Pile) Widespread() bool { return p.Mixed && p.Size >= 3 }
 
 // with adds a recipient of a message, in the order of Queue.
 func (p Pile) with(w *Waiting) Pile {
@@ -39,34 +48,33 @@ func (p Pile) with(w *Waiting) Pile {
 	if len(p.IDs) == 0 || p.IDs[len(p.IDs)-1] != w.ID {
 		p.IDs = append(p.IDs, w.ID)
 	}
-	p.Reason = w.Reason
+	p.Mixed = p.Mixed || p.Size > 0 && !strings.EqualFold(p.To, w.To)
+	p.Reason, p.To, p.Size = w.Reason, w.To, p.Size+1
 	return p
 }
 
-// loginOrTLS matches the reasons for which Postfix defers mail before it has a session that may send.
-var loginOrTLS = input.Pattern(`(?i)SASL authentication failed|no worthy mechs|certificate not (verified|trusted)|TLS is required|Cannot start TLS`)
-
-// ReadBacklog returns the backlog of the manager below root. It keeps the result in the file cache, and runs no program
-// while the queues are unchanged.
-func ReadBacklog(ctx context.Context, root, cache string) (b Backlog, err error) {
+// ReadBacklog returns the backlog of the manager below root. It keeps the result in the file cache, for up to five
+// minutes while the queues are unchanged.
+func ReadBacklog(ctx context.Context, root, cache string, now time.Time) (b Backlog, err error) {
 	if queueDir(root) == "" {
 		return b, nil
 	}
 	text, _ := os.ReadFile(cache)
 	_ = json.Unmarshal(text, &b) // After an error, the queues are read again.
 	ids := heldIDs(root)
-	held, deferred := fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(ids, " ")))), deferredVersion(root, len(b.Refused.IDs) > 0)
+	held, deferred := fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(ids, " ")))), deferredVersion(root, b.Refused.Size+b.Late.Size > 0)
+	deferred += fmt.Sprint(now.Truncate(5 * time.Minute).Unix())
 	if held == b.HeldVersion && deferred == b.DeferredVersion {
 		return b, nil
 	}
 	list, err := Queue(ctx, root)
 	if err != nil && len(ids) == 0 { // A broken Postfix is a condition of the server's profile.
-		return Backlog{Refused: b.Refused}, nil
+		return Backlog{Late: b.Late, Refused: b.Refused}, nil
 	} else if err != nil {
 		return b, err
 	}
 	p := PlacesAt(root)
-	if b.Refused = p.refused(ctx, list, b.Refused); held != b.HeldVersion {
+	if b.Late, b.Refused = late(list, b.Late, now), refusals(p.relayed(ctx, list, now)); held != b.HeldVersion {
 		b.Held, err = p.heldPiles(ctx, list)
 	}
 	if b.HeldVersion, b.DeferredVersion = held, deferred; err == nil {
@@ -92,29 +100,79 @@ func (p Places) heldPiles(ctx context.Context, list []Waiting) (map[string]Pile,
 	return piles, err
 }
 
-// refused returns the messages of a queue that a smart host does not take. A message has no reason while it is being
-// retried, so it then keeps the one from before.
-func (p Places) refused(ctx context.Context, list []Waiting, before Pile) (pile Pile) {
-	slices.Sort(before.IDs)
-	for _, w := range list {
-		if _, found := slices.BinarySearch(before.IDs, w.ID); found && w.Reason == "" {
-			w.Reason = before.Reason
-		}
-		if !w.Held && loginOrTLS().MatchString(w.Reason) {
+// late returns the messages of a queue that have waited too long. A message has no reason while it is being retried.
+func late(queue []Waiting, before Pile, now time.Time) (pile Pile) {
+	for _, w := range queue {
+		if w.Reason = cmp.Or(w.Reason, pile.Reason, before.Reason); !w.Held && w.Reason != "" && now.Sub(w.Since) > time.Hour {
+			w.To, _ = forwardedAlias(w.To)
 			pile = pile.with(&w)
 		}
-	}
-	if len(pile.IDs) > 0 && !p.hasSmartHost(ctx) { // TLS fails at the recipient's own server.
-		return Pile{}
 	}
 	return pile
 }
 
-// hasSmartHost reports whether mail leaves through a smart host: the cluster's, or the administrator's relayhost.
-func (p Places) hasSmartHost(ctx context.Context) bool {
-	table, _ := atomicfile.ReadText(p.Table(smartHost))
-	relayhost, _ := p.postconf(ctx, "-h", "relayhost")
-	return strings.TrimSpace(table+relayhost) != ""
+// AsLate summarizes the result of late; it is zero for an empty pile.
+func (p Pile) AsLate() mail.Late {
+	return mail.Late{Messages: len(p.IDs), Since: p.Since, To: fmt.Sprintf("%.200s", p.To), Reason: fmt.Sprintf("%.500s", p.Reason), Widespread: p.Widespread()}
+}
+
+// ReadLate returns the late mail of a node. before is the previous result.
+func ReadLate(ctx context.Context, root string, before mail.Late, now time.Time) mail.Late {
+	var queue []Waiting
+	if queueDir(root) != "" {
+		queue, _ = Queue(ctx, root) // A broken Postfix is a condition of the server's profile.
+	}
+	return late(queue, Pile{Reason: before.Reason}, now).AsLate()
+}
+
+// relayed returns the outcomes of the last day at the cluster's smart host or the administrator's relayhost, oldest first.
+// Each message and recipient has one; a deferral counts only while the message is queued.
+func (p Places) relayed(ctx context.Context, queue []Waiting, now time.Time) (list []Delivery) {
+	values, _ := p.values(ctx, "relayhost", "maillog_file")
+	program, since := "postfix/smtp", now.AddDate(0, 0, -1)
+	if table, err := os.Stat(p.Table(smartHost)); err == nil && table.Size() > 0 {
+		if program = "postfix/smart-host/smtp"; wait.FileAge(table.ModTime()) < 24*time.Hour {
+			since = table.ModTime().Truncate(time.Second)
+		}
+	} else if values["relayhost"] == "" {
+		return nil
+	}
+	waits := map[string]bool{}
+	for _, w := range queue {
+		waits[w.ID] = !w.Held
+	}
+	_ = readLog(ctx, values["maillog_file"], program, since, func(text string) { // Without a log, late mail is still reported.
+		line := logLine().FindStringSubmatch(text)
+		if line == nil || line[2] != program {
+			return
+		}
+		at, id, status := logTime(line[1], now), line[4], logStatus().FindStringSubmatch(text[len(line[0]):])
+		if status != nil && !at.Before(since) && (status[3] != "deferred" || waits[id]) {
+			list = slices.DeleteFunc(list, func(d Delivery) bool { return d.ID == id && d.To == status[1] })
+			list = append(list[max(0, len(list)-recent+1):], Delivery{At: at, ID: id, To: status[1], State: status[3], Reason: status[4]})
+		}
+	})
+	return list
+}
+
+// recent is the number of outcomes by which a smart host is judged.
+const recent = 10
+
+// refusals returns the failures among the outcomes at a smart host if it is failing: it refuses most mail, or the last
+// attempt ended before it could judge the message.
+func refusals(list []Delivery) (pile Pile) {
+	accepted, unreachable := 0, false // since the last failure
+	for _, d := range list {
+		// Postfix appends the step of the session, whatever the other side has said.
+		judged := strings.HasSuffix(d.Reason, "RCPT TO command)") || strings.HasSuffix(d.Reason, "DATA command)")
+		if accepted, unreachable = accepted+1, d.State == "deferred" && !judged; d.State != "sent" {
+			accepted, pile = 0, pile.with(&Waiting{ID: d.ID, Since: d.At, To: d.To, Reason: d.State + ": " + d.Reason})
+		}
+	}
+	if unreachable || pile.Widespread() && 2*pile.Size > len(list) && accepted < 3 {
+		return pile
+	}
+	return Pile{}
 }
 
 // queueDir returns Postfix's queue_directory without running postconf, or "" if the server has no mail.
@@ -134,11 +192,11 @@ func heldIDs(root string) []string {
 	return lists.Map(files, os.DirEntry.Name)
 }
 
-// deferredVersion returns a text that changes whenever a message is deferred or retried, and with active also when
+// deferredVersion returns a text that changes whenever a message is deferred, retried or bounced, and with active also when
 // one is delivered.
 func deferredVersion(root string, active bool) (version string) {
 	dirs, _ := filepath.Glob(queueDir(root) + "/deferred/?")
-	if active {
+	if dirs = append(dirs, queueDir(root)+"/bounce"); active {
 		dirs = append(dirs, queueDir(root)+"/active")
 	}
 	for _, dir := range dirs {

@@ -8,11 +8,11 @@ import (
 	"maps"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"iwx/lib/mail"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -22,10 +22,7 @@ import (
 // The manager's rspamd signs the mail that leaves, and marks spam in what arrives. Postfix asks it as a milter.
 
 // SignerInstalled reports whether this server has the program that signs mail and marks spam.
-func SignerInstalled() bool {
-	_, err := exec.LookPath("rspamd")
-	return err == nil
-}
+func SignerInstalled() bool { return mail.HasFilter() }
 
 // rspamd listens only on Unix sockets in Postfix's queue directory. On a TCP port, any site could have it sign a message,
 // or read the history of all mail.
@@ -74,7 +71,7 @@ func FilterConf(p Places, s *Spec) map[string]string {
 		fmt.Fprintf(&nodes, "%q, ", node)
 	}
 	return map[string]string{
-		"rspamd.lua": head + "-- Put your own Lua rules in rspamd.local.lua.\n" + fmt.Sprintf("local senders, counts, sent = %q, %q, %q\n", p.senders(), p.Counts, p.sent()) +
+		"rspamd.lua": head + "-- Put your own Lua rules in rspamd.local.lua.\n" + fmt.Sprintf("local senders, counts, sent, no_reply = %q, %q, %q, %q\n", p.senders(), p.Counts, p.sent(), noReply) +
 			policyRules + routeRules + classifierRules, // Lua skips a first line with #
 
 		"dkim_signing.conf": head + "sign_condition = \"return function(task) return iwx_signature(task) end\";\n",

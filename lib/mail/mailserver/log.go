@@ -150,9 +150,9 @@ func Log(ctx context.Context, root string, q Query) ([]Delivery, error) {
 		return nil, err
 	}
 	if other := p.dovecotLog(ctx); other != file {
-		_ = readLog(ctx, other, q.Since, h.read) // After an error, only the folders are missing.
+		_ = readLog(ctx, other, "", q.Since, h.read) // After an error, only the folders are missing.
 	}
-	if err := readLog(ctx, file, q.Since, h.read); err != nil {
+	if err := readLog(ctx, file, "", q.Since, h.read); err != nil {
 		return nil, err
 	}
 	if len(heldIDs(root)) > 0 {
@@ -162,8 +162,9 @@ func Log(ctx context.Context, root string, q Query) ([]Delivery, error) {
 	return h.finish(), nil
 }
 
-// readLog calls use for each line of a file, or of the journal if file is "".
-func readLog(ctx context.Context, file string, since time.Time, use func(line string)) error {
+// readLog calls use for each line of a file, or of the journal if file is "". With a program, it reads only about as
+// much as has that program's latest lines.
+func readLog(ctx context.Context, file, program string, since time.Time, use func(line string)) error {
 	scan := func(r io.ReadCloser) error {
 		defer r.Close() // journalctl ends even if its output was not read to the end.
 		lines := bufio.NewScanner(r)
@@ -177,9 +178,15 @@ func readLog(ctx context.Context, file string, since time.Time, use func(line st
 		if err != nil {
 			return err
 		}
+		if program != "" {
+			_, _ = f.Seek(-4<<20, io.SeekEnd) // A shorter file is read whole.
+		}
 		return scan(f)
 	}
 	cmd := command.New(ctx, "journalctl", "--facility=mail", "--output=short", fmt.Sprint("--since=@", since.Unix()), "--quiet", "--no-pager")
+	if program != "" { // With --since, some versions would return the first lines instead of the last.
+		cmd = command.New(ctx, "journalctl", "--identifier="+program, "--lines=500", "--output=short", "--quiet", "--no-pager")
+	}
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return err

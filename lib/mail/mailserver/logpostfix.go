@@ -20,7 +20,7 @@ var (
 	logStatus   = input.Pattern(`^to=<([^>]*)>,(?: orig_to=<([^>]*)>,)? .*?status=(\w+) \((.*)\)$`)
 	logNext     = input.Pattern(`(?:^forwarded| queued) as (\w+)$`)
 	logReject   = input.Pattern(`^(?:milter-)?(reject|filter): (?:MAIL|RCPT|DATA|BDAT|END-OF-MESSAGE) from \S+: (.*?);(?: from=<([^>]*)>)?(?: to=<([^>]*)>)? proto=`)
-	logOrder    = input.Pattern(`^(?:milter-header-)?(hold|reject|filter|info): (?:header|body) (.*) from \S+; from=<([^>]*)> to=<([^>]*)>(?: .*?>: (.*))?`)
+	logOrder    = input.Pattern(`^(?:milter-header-)?(hold|reject|filter|info|discard): (?:header|body) (.*) from \S+; from=<([^>]*)> to=<([^>]*)>(?: .*?>: (.*))?`)
 	logSendmail = input.Pattern(`^(.*?)\((\d+)\): (.*)$`)
 )
 
@@ -31,6 +31,7 @@ type message struct {
 	messageID       string
 	redirector      string     // the account whose filter has sent it
 	list            string     // which allow or block list has decided
+	spam            string     // the score and the main rules
 	source          *attempt   // that has passed it here from another queue ID
 	attempts        []*attempt // the first for each recipient
 	open            map[string]*attempt
@@ -47,7 +48,16 @@ type attempt struct {
 	mailbox       bool
 }
 
-// read takes one line of a log. Its time has no year.
+// logTime parses the time of a line, which has no year. It returns the zero time for an invalid one.
+func logTime(text string, now time.Time) time.Time {
+	at, _ := time.ParseInLocation("2006 Jan _2 15:04:05", fmt.Sprint(now.Year(), " ", text), now.Location())
+	if at.After(now.AddDate(0, 0, 1)) {
+		return at.AddDate(-1, 0, 0)
+	}
+	return at
+}
+
+// read takes one line of a log.
 func (h *history) read(text string) {
 	line := logLine().FindStringSubmatch(text)
 	if line == nil {
@@ -56,12 +66,9 @@ func (h *history) read(text string) {
 		}
 		return
 	}
-	at, err := time.ParseInLocation("2006 Jan _2 15:04:05", fmt.Sprint(h.Now.Year(), " ", line[1]), h.Now.Location())
-	if err != nil {
+	at := logTime(line[1], h.Now)
+	if at.IsZero() {
 		return
-	}
-	if at.After(h.Now.AddDate(0, 0, 1)) {
-		at = at.AddDate(-1, 0, 0)
 	}
 	h.advance(at)
 	program, process, id, text := line[2], line[3], line[4], text[len(line[0]):]
@@ -129,6 +136,10 @@ func (h *history) readMessage(program, id, text string) {
 			h.add(m, "", attempt{to: order[4], original: order[4], state: "held", reason: cmp.Or(order[5], "on hold")})
 		case order[1] == "reject" && !fromNode(text):
 			h.refuse(Delivery{ID: id, From: m.from, To: order[4], Owner: m.owner, Reason: order[5]})
+		case name == "X-Iwx-Drop":
+			h.add(m, "", attempt{to: order[4], original: order[4], state: "discarded", reason: order[5]})
+		case name == "X-Iwx-Spam":
+			m.spam = strings.Join(strings.Fields(strings.ReplaceAll(order[5], "?", " ")), " ") // Postfix logs a fold as "??".
 		case name == "X-Iwx-Redirect":
 			m.redirector = value
 		case name == "X-Iwx-List":
@@ -142,6 +153,9 @@ func (h *history) readStatus(program string, m *message, a attempt) {
 	if released := m.open[""]; released != nil {
 		released.state = ""
 		delete(m.open, "")
+	}
+	if strings.HasSuffix(program, "/discard") {
+		a.state = "discarded"
 	}
 	a.mailbox = strings.HasSuffix(program, "/lmtp")
 	added, hop := h.add(m, a.to, a), strings.HasPrefix(program, ownHop+"/")
@@ -161,7 +175,7 @@ func (h *history) readStatus(program string, m *message, a attempt) {
 // delivery returns what became of a recipient, with the sender and the address that the message entered this server with.
 func (h *history) delivery(a *attempt) Delivery {
 	d := Delivery{At: a.at, ID: a.id, State: a.state, Reason: a.reason, Recipient: a.original, Final: a.to, order: a.order}
-	first, list := a.message, a.list
+	first, list, spam := a.message, a.list, ""
 	for step, hops := a, 0; step != nil && hops < 10; step, hops = step.source, hops+1 { // A reused ID could close a circle.
 		if strings.EqualFold(step.to, d.Recipient) {
 			d.Recipient = step.original
@@ -171,6 +185,7 @@ func (h *history) delivery(a *attempt) Delivery {
 				d.Via = alias
 			}
 		}
+		spam = cmp.Or(spam, step.spam)
 		first, list, d.From = step.message, cmp.Or(list, step.list), cmp.Or(originalSender(step.from), d.From)
 	}
 	d.Recipient, _ = forwardedAlias(originalSender(d.Recipient))
@@ -180,7 +195,9 @@ func (h *history) delivery(a *attempt) Delivery {
 	}
 	var notes []string
 	if _, internal := forwardedAlias(a.to); internal {
-		if d.Final = ""; d.Reason != heldSpam {
+		if d.Final = ""; strings.HasPrefix(d.Reason, heldSpam) {
+			d.To = d.Via
+		} else {
 			notes = []string{"to be forwarded by " + d.Via}
 		}
 	} else if d.Via != "" {
@@ -193,8 +210,8 @@ func (h *history) delivery(a *attempt) Delivery {
 	if redirector != "" {
 		d.Owner, notes = redirector, append(notes, "redirected by "+redirector)
 	}
-	if list != "" {
-		notes = append(notes, list)
+	if why := cmp.Or(list, spam); why != "" {
+		notes = append(notes, why)
 	}
 	h.explain(&d)
 	d.Reason = strings.Join(slices.Insert(notes, 0, d.Reason), "; ")

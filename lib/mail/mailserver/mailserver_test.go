@@ -197,7 +197,7 @@ func TestApply(t *testing.T) {
 		if is := strings.Join(strings.Fields(out), " "); err != nil || strings.ReplaceAll(is, a.Root, "ROOT") != routes[name] {
 			t.Errorf("%s: routes %q, %v", name, is, err)
 		}
-		if is, err := PlacesAt(a.Root).postconf(t.Context(), "-h", "local_login_sender_maps"); err != nil || strings.ReplaceAll(is, a.Root, "ROOT") != "inline:{{shop=*}}, hash:ROOT/etc/postfix/iwx/logins static:*" {
+		if is, err := PlacesAt(a.Root).postconf(t.Context(), "-h", "local_login_sender_maps"); err != nil || strings.ReplaceAll(is, a.Root, "ROOT") != "hash:ROOT/etc/postfix/iwx/logins inline:{{shop=*}}, static:*" {
 			t.Errorf("%s: senders of users: %q, %v", name, is, err)
 		}
 		for key, want := range map[string]string{"ann@example.org": "ann@example.org", "ann@elsewhere.example": ""} {
@@ -226,7 +226,7 @@ func TestApply(t *testing.T) {
 			if is := strings.ReplaceAll(strings.Join(strings.Fields(out), " "), a.Root, "ROOT"); err != nil || is != routes["manager"]+" smart.example" {
 				t.Errorf("promoted: routes %q, %v", is, err)
 			}
-			if is, err := PlacesAt(a.Root).postconf(t.Context(), "-h", "local_login_sender_maps"); err != nil || !strings.HasPrefix(is, "inline:{{shop=shop @company.example}}") {
+			if is, err := PlacesAt(a.Root).postconf(t.Context(), "-h", "local_login_sender_maps"); err != nil || !strings.HasSuffix(is, "/logins inline:{{shop=shop @company.example}}, static:*") {
 				t.Errorf("promoted: senders of users: %q, %v", is, err)
 			}
 			checkFilterGrace(t, a, item)

@@ -97,9 +97,6 @@ func (s *server) sendersFile(d *mail.Directory, sieve, postfix uint32) string {
 		line("option srs", domain)
 	}
 	line("option secret", s.secret())
-	if s.checksSenders {
-		line("option checked")
-	}
 	for _, node := range s.spec.Nodes {
 		line("server", node.Addr(), "node")
 	}
@@ -109,14 +106,8 @@ func (s *server) sendersFile(d *mail.Directory, sieve, postfix uint32) string {
 	for _, domain := range slices.Sorted(maps.Keys(d.Keys)) {
 		line("key", domain, s.Key(domain))
 	}
-	names := map[string]string{}
-	for _, list := range d.Senders {
-		names[list[0]] = strings.Join(list, " ")
-	}
-	for _, site := range d.Sites {
-		line("site", site.UID, site.Domain, max(cmp.Or(site.Hourly, s.spec.SiteHourly), 0), cmp.Or(names[site.Domain], site.Domain))
-	}
 	book := newAddressBook(d)
+	book.addSiteRights(line, s.spec.SiteHourly)
 	for _, domain := range d.Domains {
 		line("domain", domain)
 	}
@@ -137,6 +128,9 @@ func (s *server) sendersFile(d *mail.Directory, sieve, postfix uint32) string {
 		}
 		if a.Suspended {
 			state = "suspended"
+		}
+		if a.Discard {
+			line("discards", a.Name)
 		}
 		line("account", a.Name, max(limit, 0), state)
 	}
@@ -196,6 +190,9 @@ func (s *server) writeSenders(ctx context.Context, d *mail.Directory) error {
 		if err := errors.Join(atomicfile.MkdirAll(dir, 0o755), os.Chown(dir, int(rspamd.UID), int(rspamd.GID))); err != nil {
 			return err
 		}
+	}
+	if err := writeIfChanged(s.ungranted(), newAddressBook(d).ungranted(), 0o600); err != nil {
+		return err
 	}
 	return atomicfile.WriteAs(s.senders(), []byte(s.sendersFile(d, sieve.UID, postfix.UID)), 0o640, 0, int(rspamd.GID))
 }

@@ -1,5 +1,5 @@
 -- These rules decide who has sent a message, whether it is signed, and whether it has to wait. They give Postfix its
--- orders in header lines, for milter_header_checks. The variables senders, counts and sent are set above.
+-- orders in header lines, for milter_header_checks. The variables senders, counts, sent and no_reply are set above.
 local util = require "rspamd_util"
 local log = require "rspamd_logger"
 local rspamd_ip = require "rspamd_ip"
@@ -16,7 +16,8 @@ local function directory()
   local file = assert(io.open(senders))
   local first = file:read("*l")
   if first ~= version then
-    local tables = { option = {}, server = {}, key = {}, site = {}, account = {}, address = {}, domain = {}, list = {}, inbox = {}, targets = {} }
+    local tables = { option = {}, server = {}, key = {}, site = {}, account = {}, address = {}, domain = {}, list = {}, inbox = {},
+      targets = {}, owner = {}, grant = {}, discards = {} }
     for line in file:lines() do
       local kind, name, rest = line:match("^(%S+) (%S+) ?(.*)")
       tables[kind][name] = rest
@@ -271,6 +272,12 @@ local function repeated(seconds, ...)
   end
 end
 
+local unattended = regexp.create("/" .. no_reply .. "/i")
+
+local function is_reply(task)
+  return (task:get_header("Auto-Submitted") or ""):find("^auto%-replied")
+end
+
 -- sent_before reports whether Sieve repeats a redirect or a reply. Dovecot forgets what a script has sent whenever it
 -- cannot store the message, as in a full mailbox, and runs the script again at each retry.
 local function sent_before(task, login, recipient, redirected)
@@ -281,7 +288,7 @@ local function sent_before(task, login, recipient, redirected)
         return repeated(week, login, recipient, redirected:lower(), lines[n + 1].value)
       end
     end
-  elseif (task:get_header("Auto-Submitted") or ""):find("^auto%-replied") then
+  elseif is_reply(task) then
     local answered = task:get_header("In-Reply-To")
     return answered and repeated(week, login, recipient, answered) or repeated(23 * hour, login, recipient, tostring(task:get_rawbody()))
   end
@@ -303,6 +310,9 @@ local function from_sieve(task, d)
   if sent_before(task, login, recipient.addr, redirected) then
     return order(task, "Discard", login .. " has sent this before")
   end
+  if not redirected and is_reply(task) and unattended:match(recipient.addr) then
+    return order(task, "Discard", "nobody reads replies to this address")
+  end
   local address, domain = author(task)
   if not redirected and owns(d, login, address, domain) then
     sign(task, key(d, domain))
@@ -314,26 +324,34 @@ local function from_sieve(task, d)
   end
 end
 
-local function from_site(task, d, uid, sendmail)
-  local site, limit, names = d.site[uid]:match("(%S+) (%d+)( .*)")
+-- customer returns the user of the account that a domain belongs to, or nil if it is nobody's.
+local function customer(d, name)
+  local parent = name:match("^[^.]*%.(.*)")
+  return d.owner[name] or parent and (d.owner["*." .. parent] or customer(d, parent))
+end
+
+-- from_site limits a site's mail, replaces an envelope sender that it may not use, and signs what it may send.
+local function from_site(task, d, uid)
+  local site, limit, user, envelopes = d.site[uid]:match("(%S+) (%d+) (%S*)( .*)")
   local reason = over_limit(task, uid, site, limit)
   if reason then
     return task:set_pre_result({ action = "soft reject", message = reason, module = "iwx" })
   end
+  local function may_use(domain)
+    return domain and (customer(d, domain) == user or d.grant[user .. "/" .. domain] or d.grant[user .. "/*"])
+  end
+  local function usable_key(name)
+    local domain = key(d, name)
+    return domain and (may_use(domain) or not customer(d, domain)) and domain
+  end
+  local sender, sender_domain = mailbox((task:get_from("smtp") or {})[1])
+  local usual = sender and (envelopes .. " "):find(" " .. sender .. " ", 1, true) or not sender and is_reply(task)
+  if not usual and not may_use(sender_domain) then
+    task:set_milter_reply({ change_from = envelopes:match("%S+") })
+  end
   local _, domain = author(task)
-  if not domain then
-    return
-  end
-  local own = (names .. " "):find(" " .. domain .. " ", 1, true)
-  for parent in names:gmatch(" %*(%S+)") do
-    own = own or domain:sub(-#parent) == parent
-  end
-  if own then
-    sign(task, key(d, domain) or key(d, site))
-  elseif sendmail and d.option.checked and not names:find("*", 1, true) then
-    -- sendmail(1) has checked the envelope sender, so the administrator has granted the site this domain.
-    local _, sender_domain = mailbox((task:get_from("smtp") or {})[1])
-    sign(task, (sender_domain == domain and d.key[domain]) and domain)
+  if may_use(domain) then
+    sign(task, usable_key(domain) or customer(d, domain) == user and usable_key(site))
   end
 end
 
@@ -368,6 +386,9 @@ local function identify(task)
     return
   end
   local sender = origin(task, d)
+  if sender.login or sender.uid then
+    task:get_mempool():set_variable("iwx_own", "yes")
+  end
   if sender.login then
     from_account(task, d, sender.login:lower(), sender.connected)
   elseif sender.uid == d.option.sieve and task:has_header("X-Sieve") then
@@ -375,7 +396,7 @@ local function identify(task)
   elseif sender.uid then
     task:set_user("uid " .. sender.uid)
     if d.site[sender.uid] then
-      from_site(task, d, sender.uid, not task:get_header("Received"):find("(SMTP,", 1, true))
+      from_site(task, d, sender.uid)
     else
       from_system(task, d, true)
     end
@@ -391,4 +412,24 @@ rspamd_config:register_symbol({
   type = "prefilter",
   priority = 20, -- before all checks of the client
   callback = identify,
+})
+
+-- These groups and rules judge how a message is put together, in order to guess what kind of program has sent it. For the
+-- cluster's own senders that is known, so only the content counts.
+local formatting = {}
+for _, name in ipairs({ "headers", "Message ID", "subject", "excessqp", "excessb64", "mime", "body", "mua", "hfilter", "policies",
+  "AUTOGEN_PHP_SPAMMY", "ENVFROM_SERVICE_ACCT", "FROM_SERVICE_ACCT", "FREEMAIL_REPLYTO_NEQ_FROM", "MID_RHS_WWW", "WWW_DOT_DOMAIN" }) do
+  formatting[name] = true
+end
+
+rspamd_config:register_symbol({
+  name = "IWX_OWN",
+  type = "postfilter",
+  callback = function(task)
+    for _, rule in ipairs(task:get_mempool():get_variable("iwx_own") and task:get_symbols_all() or {}) do
+      if rule.score > 0 and (formatting[rule.group] or formatting[rule.name]) then
+        task:adjust_result(rule.name, 0)
+      end
+    end
+  end,
 })

@@ -3,9 +3,18 @@
 -- messages takes once for every recipient.
 local forward_domain = "forward.iwx.invalid"
 
-local function is_spam(task)
+-- why_spam returns the score of spam and the rules that have added most to it, or nil for any other message.
+local function why_spam(task)
   local action = task:get_metric_action("default")
-  return action == "add header" or action == "rewrite subject" or marked_as_spam(task)
+  if action ~= "add header" and action ~= "rewrite subject" then
+    return marked_as_spam(task) and "it arrived marked as spam" or nil
+  end
+  local rules, main = task:get_symbols_all() or {}, {}
+  table.sort(rules, function(a, b) return a.score > b.score or a.score == b.score and a.name < b.name end)
+  for i = 1, math.min(#rules, 4) do
+    main[i] = rules[i].score > 0 and ("%s=%.1f"):format(rules[i].name, rules[i].score) or nil
+  end
+  return ("spam score %.1f (%s)"):format(task:get_metric_score()[1], table.concat(main, " "))
 end
 
 -- signed_for reports whether the message has a valid signature of the organization that has this domain.
@@ -88,8 +97,11 @@ end
 
 -- first_pass records the verdicts that change what happens to a message, which sends it on to the second pass.
 local function first_pass(task, d)
-  strip(task, "X-Iwx-For", "X-Iwx-Hold", "X-Iwx-Inbox", "X-Iwx-List", "X-Iwx-Redirect", "X-Iwx-Sign")
-  local spam, headers = is_spam(task), {}
+  strip(task, "X-Iwx-Blocked", "X-Iwx-For", "X-Iwx-Hold", "X-Iwx-Inbox", "X-Iwx-List", "X-Iwx-Redirect", "X-Iwx-Sign", "X-Iwx-Spam")
+  local spam, headers = why_spam(task), {}
+  if spam then
+    order(task, "Spam", spam)
+  end
   for address, verdict in pairs(next(d.targets) and verdicts(task, d) or {}) do
     if verdict:find("^block") or spam and (verdict:find("^allow") or d.inbox[address]) then
       table.insert(headers, { value = address .. " " .. verdict, order = 1 })
@@ -126,7 +138,7 @@ local function srs(d, sender, domain)
   return user .. "@" .. domain
 end
 
--- second_pass applies the verdict for the one recipient. For a forward or a redirect, it holds spam and rewrites the sender.
+-- second_pass applies the verdict for the one recipient. For a forward or a redirect, it stops spam and rewrites the sender.
 local function second_pass(task, d)
   local address, domain = mailbox((task:get_recipients("smtp") or {})[1])
   local forwarder = task:get_header("X-Iwx-Redirect")
@@ -143,10 +155,7 @@ local function second_pass(task, d)
   strip(task, "X-Iwx-For", "X-Iwx-Redirect", "X-Iwx-Sign")
   if verdict == "allow" then
     spam = false
-    strip(task, "X-Spam")
-  elseif verdict == "block" and not spam then
-    spam = true
-    task:set_milter_reply({ add_headers = { ["X-Spam"] = { value = "yes", order = 1 } } }) -- See the table "marked".
+    strip(task, "X-Spam", "X-Iwx-Spam")
   end
   if verdict and verdict ~= "none" then
     order(task, "List", "the sender is on the " .. verdict .. " list of " .. owner)
@@ -155,12 +164,17 @@ local function second_pass(task, d)
     if spam then
       unmask(task)
     end
-    if spam and verdict == "none" then
+    if verdict == "block" then
+      order(task, "Blocked", "yes")
+    elseif spam and verdict == "none" then
       order(task, "Inbox", "yes")
     end
     return
   end
-  if spam then
+  if spam or verdict == "block" then
+    if domain == forward_domain and d.account[forwarder] and not d.discards[forwarder] then
+      return order(task, "Drop", "spam is not forwarded; the mailbox has a copy")
+    end
     order(task, "Hold", "spam is not forwarded")
   end
   local sender = ((task:get_from("smtp") or {})[1] or {}).addr or ""

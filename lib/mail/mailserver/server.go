@@ -31,8 +31,8 @@ type server struct {
 	srs      bool   // postsrsd rewrites the senders of forwarded mail
 	identity Identity
 
-	submitters    string // group of sendmail(1)
-	checksSenders bool   // sendmail(1) checks the envelope sender: Postfix 3.6 and later
+	submitters string // group of sendmail(1)
+	senderMaps string // local_login_sender_maps, which Postfix has since 3.6
 }
 
 // InstallHint is the command that installs the programs for mail.
@@ -81,7 +81,7 @@ func (a *Applier) find(ctx context.Context, item converge.Item) (*server, error)
 	}
 	values, err := s.values(ctx, "queue_directory", "default_database_type", "myhostname", "setgid_group", "local_login_sender_maps")
 	s.Queue, s.tables, s.Hostname, s.submitters = values["queue_directory"], values["default_database_type"], values["myhostname"], values["setgid_group"]
-	_, s.checksSenders = values["local_login_sender_maps"]
+	s.senderMaps = values["local_login_sender_maps"]
 	return s, err
 }
 
@@ -221,15 +221,10 @@ func (s *server) shared(ctx context.Context) (list []string, err error) {
 		switch {
 		case !known:
 			continue
-		case setting.name == "transport_maps":
+		case setting.name == "transport_maps", setting.name == "local_login_sender_maps":
 			value = strings.TrimSpace(setting.own + " " + others) // the first one wins
 		case setting.own == filter && !s.filter:
 			value = others
-		case setting.name == "local_login_sender_maps": // before the default, with which all others can use any sender
-			others, all := strings.CutSuffix(others, anySender)
-			if value = strings.TrimSpace(strings.TrimSpace(others) + " " + setting.own); all {
-				value += " " + anySender
-			}
 		default:
 			value = strings.TrimSpace(others + " " + setting.own)
 		}

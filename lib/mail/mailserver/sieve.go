@@ -29,7 +29,8 @@ if ` + isJunk + ` {
 }
 `
 
-// rules returns the script of Rules. It drops the second copy of a message.
+// rules returns the script of Rules. It drops the second copy of a message, and files blocked mail before the
+// account's own filter can see it.
 //
 // A Postfix that is stopped while it passes a message on sends it again (RFC 1047). Both copies have the line Received of
 // the server that took the message into the cluster, with its queue id and time. Dovecot's line is the first, the
@@ -60,6 +61,10 @@ if header :index 2 :matches "Received" "*(Postfix*id *" {
       stop;
     }
   }
+}
+if exists "X-Iwx-Blocked" {
+  fileinto "Junk";
+  stop;
 }
 `
 }

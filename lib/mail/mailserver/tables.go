@@ -38,7 +38,7 @@ func (p Places) Tables(d *mail.Directory, s *Spec, names []string, srs bool) map
 	book := newAddressBook(d)
 	t.addRoutes(book, s)
 	t.addAddresses(book, srs)
-	t.addSites(book)
+	t.addSites(book, s)
 	t.addSmartHost(d.SmartHost)
 
 	// Mail for root and other users of the server, unless the name is a mail domain.
@@ -148,8 +148,12 @@ func (t tables) addRoutes(b *addressBook, s *Spec) {
 		t.add("transport", domain, ":") // overrides the administrator's transport_maps
 	}
 	for i := range b.Addresses {
-		if name := b.Addresses[i].Name; b.receives[mail.Domain(name)] {
-			t.add("transport", name, ":")
+		switch a := &b.Addresses[i]; {
+		case !b.receives[mail.Domain(a.Name)]:
+		case a.Discard:
+			t.add("transport", a.Name, "discard:the account discards its mail")
+		default:
+			t.add("transport", a.Name, ":")
 		}
 	}
 	for _, node := range s.CertifiedNodes {
@@ -172,7 +176,7 @@ func (t tables) addAddresses(b *addressBook, srs bool) {
 			inside, outside = b.split(a.Targets())
 		}
 		// Dovecot is not asked whether these have room. Forwards continue while the copy for a full mailbox waits.
-		if (a.Quota == 0 || len(inside)+len(outside) > 0) && !strings.HasPrefix(a.Name, "@") {
+		if (a.Quota == 0 || a.Discard || len(inside)+len(outside) > 0) && !strings.HasPrefix(a.Name, "@") {
 			t.add("unlimited", a.Name, "OK")
 		}
 		if len(outside) > 0 {
@@ -214,7 +218,7 @@ func (t tables) addAddresses(b *addressBook, srs bool) {
 
 // addSites adds the senders that each site may use, and redirects the bounces of its default senders: the bare user
 // name for sendmail(1), and USER@DOMAIN for PHP.
-func (t tables) addSites(b *addressBook) {
+func (t tables) addSites(b *addressBook, spec *Spec) {
 	others := map[string][]string{}
 	for _, s := range b.Sites {
 		others[s.Domain] = s.Others
@@ -230,9 +234,14 @@ func (t tables) addSites(b *addressBook) {
 				t.add("senders", php, "postmaster@"+b.enclosing(name))
 			}
 		}
-		if hasWildcard(names) { // the table cannot hold patterns
+		switch {
+		// Until the manager has replaced a sender, bounces go to it. That would be a way around mail.sendmail_only.
+		case b.ReplacesSenders && spec.SendmailOnly == "":
 			t.add(logins, user, "*")
-		} else {
+		case b.Grants[user] != nil: // The administrator's table decides.
+		case hasWildcard(names): // the table cannot hold patterns
+			t.add(logins, user, "*")
+		default:
 			t.add(logins, user, user, "@"+strings.Join(names, " @"))
 		}
 	}
@@ -253,14 +262,15 @@ func (s *server) patterns(postfix uint32) map[string]string {
 		`/^Received: from ` + regexp.QuoteMeta(forwardDomain) + ` \([^ ]+ \[` + regexp.QuoteMeta(s.spec.loopback().String()) + `\]\)/ IGNORE` + "\n"
 	return map[string]string{
 		"filtered": "/^X-Iwx-Hold: (.*)/ HOLD $1\n/^X-Iwx-Refuse: (.*)/ REJECT $1\n/^X-Iwx-Discard:/ DISCARD\n/^X-Iwx-List: (.*)/ INFO $1\n" + // see policy.lua
+			"/^X-Iwx-Spam: (.*)/ INFO $1\n/^X-Iwx-Drop: (.*)/ DISCARD $1\n" +
 			"/^X-Iwx-(For|Redirect|Sign):/ FILTER " + s.spec.forwardHop() + "\n",
-		"outgoing": private + "/^X-Iwx-(For|Hold|Inbox|List|Redirect|Sign):/ IGNORE\n",
+		"outgoing": private + "/^X-Iwx-(Blocked|For|Hold|Inbox|List|Redirect|Sign|Spam):/ IGNORE\n/^X-Spam:[[:space:]]*Yes/ IGNORE\n",
 
 		// Sieve sends no reply, rejection or notification for automatic mail (RFC 3834).
 		"delivered": private + "/^X-Iwx-List:/ IGNORE\n/^X-Spam:[[:space:]]*Yes/ PREPEND Auto-Submitted: auto-generated (spam)\n",
 
 		"spam":          "/^X-Spam:[[:space:]]*Yes/ HOLD " + heldSpam + "\n",
-		"marked":        "/^X-Spam: Yes/i HOLD " + heldSpam + "\n", // rspamd marks its test patterns thus, and runs no rules for them
+		"marked":        "/^X-Spam: Yes/ HOLD " + heldSpam + "\n", // rspamd marks its test patterns thus, and runs no rules for them
 		"forwarded":     `/^(.*)@` + strings.ReplaceAll(forwardDomain, ".", `\.`) + "$/ ${1}@localhost\n",
 		"srs":           "/^(SRS[01]=.*)@/ ${1}@" + forwardDomain + "\n",
 		"srs-bounces":   "/^SRS[01]=/ DEFER_IF_PERMIT Only the primary MX accepts this address\n",

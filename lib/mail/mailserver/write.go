@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -30,7 +31,9 @@ func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
 			return err
 		}
 	}
-	if err := s.writeEndpoints(); err != nil {
+	var grants string
+	d.Grants, grants = s.readGrants(ctx, strings.Join(slices.Sorted(maps.Keys(d.Senders)), " "))
+	if err := errors.Join(s.writeEndpoints(), writeIfChanged(s.Table("grants"), grants, 0o600)); err != nil {
 		return err
 	}
 	if s.spec.HasMailboxes {

@@ -107,14 +107,15 @@ type editVerb struct {
 	SendAs    []string `placeholder:"ADDRESS" complete:"address" help:"Also let the account send as this address, or as all of @DOMAIN."`
 	NoSendAs  []string `placeholder:"ADDRESS" complete:"address" help:"Revoke that permission."`
 	Spam      string   `enum:",junk,inbox" default:"" placeholder:"FOLDER" help:"Where spam is delivered: junk, or inbox for users of POP3."`
+	Incoming  string   `enum:",keep,discard" default:"" placeholder:"ACTION" help:"What to do with incoming mail: keep, or discard for an address such as noreply@."`
 	NoFilter  bool     `help:"Turn off the user's own filter, such as one that a thief has left."`
 	Address   string   `arg:"" complete:"account" help:"The account."`
 }
 
 // Run changes the settings of an account.
 func (v *editVerb) Run(c *cli.Context, m *mailboxes) error {
-	if v.Quota+v.Hourly+v.Spam == "" && !v.NoFilter && len(v.Forward)+len(v.NoForward)+len(v.SendAs)+len(v.NoSendAs) == 0 {
-		return fault.Hint(fault.New(fault.Usage, "nothing to change"), "specify --quota, --hourly, --spam, --forward, --no-forward, --send-as, --no-send-as or --no-filter")
+	if v.Quota+v.Hourly+v.Spam+v.Incoming == "" && !v.NoFilter && len(v.Forward)+len(v.NoForward)+len(v.SendAs)+len(v.NoSendAs) == 0 {
+		return fault.Hint(fault.New(fault.Usage, "nothing to change"), "specify --quota, --hourly, --spam, --incoming, --forward, --no-forward, --send-as, --no-send-as or --no-filter")
 	}
 	quota, err := parseQuota(v.Quota)
 	if err != nil {
@@ -144,7 +145,13 @@ func (v *editVerb) Run(c *cli.Context, m *mailboxes) error {
 			return err
 		}
 	}
+	if added != nil {
+		m.warnIfSuspended(c, a, "nothing is forwarded")
+	}
 	return m.changeAccount(c, a.Name, func(a *mail.Address) error {
+		if v.Incoming != "" {
+			a.Discard = v.Incoming == "discard"
+		}
 		if v.Spam != "" {
 			a.SpamToInbox = v.Spam == "inbox"
 		}
@@ -223,7 +230,7 @@ func (v *deleteVerb) Run(c *cli.Context, m *mailboxes) error {
 		return err
 	}
 	if err := m.checkNoAliasLeadsTo(a.Name); err != nil {
-		return err
+		return fault.Hint(err, "%s\nor make it an alias: iwx-mail alias add --replace %s TARGET", fault.HintOf(err), a.Name)
 	}
 	what := ", and keep its mail"
 	if v.Purge {

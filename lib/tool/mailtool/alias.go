@@ -1,11 +1,14 @@
 package mailtool
 
 import (
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"iwx/lib/cli"
 	"iwx/lib/mail"
+	"iwx/lib/mail/mailserver"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 )
 
@@ -15,6 +18,7 @@ type aliasVerbs struct {
 }
 
 type aliasAddVerb struct {
+	Replace bool     `help:"Replace an account of this name; its mail stays on disk."`
 	Alias   string   `arg:"" complete:"alias" help:"The address, such as info@example.org, or @example.org for a catch-all."`
 	Targets []string `arg:"" name:"target" complete:"address" help:"Local or external addresses to deliver to, or @DOMAIN to map each name to that domain."`
 }
@@ -25,12 +29,13 @@ func (v *aliasAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	switch a := m.directory.Find(name); {
+	a := m.directory.Find(name)
+	switch {
 	case a == nil:
 		err = m.checkFree(name)
-	case !a.IsAlias():
+	case !a.IsAlias() && !v.Replace:
 		err = fault.Hint(fault.New(fault.Failed, "%s is an account, not an alias", name),
-			"to keep its mail and forward a copy: iwx-mail edit %s --forward ADDRESS\nto make it an alias, first run: iwx-mail delete %[1]s", name)
+			"to keep its mail and forward a copy: iwx-mail edit %s --forward ADDRESS\nto make it an alias, add --replace", name)
 	case a.AliasedDomain() != "" && !slices.Equal(v.Targets, a.To):
 		err = fault.Hint(fault.New(fault.Failed, "%s is an alias for the domain %s and cannot have other targets", name, a.AliasedDomain()), "iwx-mail alias delete %s", name)
 	}
@@ -46,7 +51,17 @@ func (v *aliasAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	return m.changeAlias(c, name, targets, nil)
+	if a == nil || a.IsAlias() {
+		return m.changeAlias(c, name, targets, nil)
+	}
+	alias := mail.Address{Name: name, To: changeTargets(nil, targets, nil)}
+	if err := m.changeAccount(c, name, func(a *mail.Address) error { *a = alias; return nil }); err != nil {
+		return err
+	}
+	if dir := filepath.Join(m.Root, mailserver.Mailbox(name), "Maildir"); atomicfile.Exists(dir) {
+		c.Notef("its mail is still on disk; to copy it to an account: iwx-mail import ADDRESS %s", dir)
+	}
+	return mailserver.Kick(c, m.Root, name)
 }
 
 // isDomain reports whether an argument stands for a whole domain: "@example.org".

@@ -8,7 +8,6 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/site"
-	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 )
@@ -98,11 +97,17 @@ func (m *mailboxes) addressTable(c *cli.Context, rows []mail.Address) cli.Table[
 		return f
 	}
 	vacation := func(a mail.Address) any {
-		switch {
-		case atomicfile.Exists(mailserver.Vacation(m.Root, a.Name)) && !a.IsAlias():
+		switch on, _ := mailserver.ReadVacation(m.Root, a.Name, c.Now()); {
+		case on && !a.IsAlias():
 			return "on"
 		case filter(a).Vacation:
 			return "filter"
+		}
+		return nil
+	}
+	until := func(a mail.Address) any {
+		if on, day := mailserver.ReadVacation(m.Root, a.Name, c.Now()); on && day != "" && !a.IsAlias() {
+			return day
 		}
 		return nil
 	}
@@ -118,6 +123,8 @@ func (m *mailboxes) addressTable(c *cli.Context, rows []mail.Address) cli.Table[
 		{Name: "spam", Value: spam, OmitIfEmpty: true},
 		{Name: "send_as", Value: func(a mail.Address) any { return a.SendAs }, OmitIfEmpty: true},
 		{Name: "redirects", Value: func(a mail.Address) any { return filter(a).Redirects }, OmitIfEmpty: true},
+		{Name: "vacation_until", Value: until, OmitIfEmpty: true},
+		{Name: "incoming", Value: func(a mail.Address) any { return map[bool]any{true: "discard"}[a.Discard] }, OmitIfEmpty: true},
 	}}
 }
 

@@ -26,8 +26,9 @@ type askFlags struct {
 type logVerb struct {
 	cli.Output
 	askFlags
-	Lines   int    `name:"limit" aliases:"lines" short:"n" default:"20" placeholder:"N" help:"Number of messages to show (0 shows all)."`
-	Address string `arg:"" optional:"" complete:"address" help:"Show only the messages of this address or domain."`
+	Lines   int           `name:"limit" aliases:"lines" short:"n" default:"20" placeholder:"N" help:"Number of messages to show (0 shows all)."`
+	Since   time.Duration `placeholder:"TIME" help:"Show only messages within this period, such as 12h or 2d (at most 7d)."`
+	Address string        `arg:"" optional:"" complete:"address" help:"Show only the messages of this address or domain."`
 }
 
 // Run lists the last deliveries in the mail logs of all servers, with their results.
@@ -35,14 +36,18 @@ func (v *logVerb) Run(c *cli.Context, m *mailboxes) error {
 	if v.Lines < 0 {
 		return fault.New(fault.Usage, "-n %d is negative", v.Lines)
 	}
+	if v.Since < 0 || v.Since > mailserver.LogDays*24*time.Hour {
+		return fault.Hint(fault.New(fault.Usage, "--since: expected a period of up to %d days", mailserver.LogDays), "for older mail: journalctl --facility=mail")
+	}
 	list, missing, err := v.deliveries(c, m)
 	if err != nil {
 		return err
 	}
+	type row = messageTrace[mailserver.Delivery]
+	list = slices.DeleteFunc(list, func(r row) bool { return v.Since > 0 && c.Now().Sub(r.is.At) > v.Since })
 	if v.Lines > 0 {
 		list = list[max(0, len(list)-v.Lines):]
 	}
-	type row = messageTrace[mailserver.Delivery]
 	owner := m.ownerNames()
 	state := func(r row) any {
 		level, known := map[string]human.Level{"sent": human.Good, "deferred": human.Warn, "held": human.Warn}[r.is.State]

@@ -21,10 +21,12 @@ type smartHostVerbs struct {
 }
 
 type smartHostSetVerb struct {
-	User        string `placeholder:"NAME" help:"Log in with this name, and the password on standard input."`
+	User        string `xor:"login" placeholder:"NAME" help:"Log in with this name, and the password on standard input."`
+	NoUser      bool   `xor:"login" help:"Stop logging in."`
+	TestAddress string `placeholder:"ADDRESS" complete:"address" help:"Sender and recipient for the test (default: postmaster at a mail domain)."`
 	SPF         string `name:"spf" placeholder:"TERMS" help:"What the provider requires in SPF records, such as include:spf.example.net."`
-	Fingerprint string `placeholder:"SHA256" help:"Accept only the certificate with this fingerprint, even if it is self-signed."`
-	Host        string `arg:"" name:"host[:port]" help:"The server; the default port is 587, and 465 means implicit TLS."`
+	Fingerprint string `placeholder:"SHA256" help:"Accept only the certificate with this fingerprint, even if it is self-signed; none removes it."`
+	Host        string `arg:"" name:"host[:port]" help:"The server; the default port is 587, and 465 or smtps:// means implicit TLS."`
 }
 
 // Run tests a smart host, and then routes the mail through it.
@@ -39,22 +41,30 @@ func (v *smartHostSetVerb) Run(c *cli.Context, m *mailboxes) error {
 	if h.User != "" && !mailserver.Has(c, m.Root, mailserver.SASL) {
 		return fault.Hint(fault.New(fault.Failed, "Postfix cannot log in: its SASL modules are not installed"), mailserver.InstallHint)
 	}
-	if err := mailcheck.TrySmartHost(c, h); err != nil {
+	if err := mailcheck.TrySmartHost(c, h, m.directory); err != nil {
 		return fault.Hint(fault.Errorf("%w; nothing changed", err), "%s", fault.HintOf(err))
 	}
 	return m.setSmartHost(c, h)
 }
 
-// read returns the smart host of the arguments. With a new password for the present one, --spf need not be repeated.
+// read returns the smart host of the arguments. The present one keeps the settings that they do not name.
 func (v *smartHostSetVerb) read(c *cli.Context, present *mail.SmartHost) (*mail.SmartHost, error) {
-	h, err := mail.ParseSmartHost(v.Host)
+	h, err := mail.ParseSmartHost(v.Host, present)
 	if err != nil {
 		return nil, err
 	}
-	if present != nil && present.Host == h.Host {
-		v.SPF = cmp.Or(v.SPF, present.SPF)
+	if v.NoUser {
+		h.User, h.Password = "", ""
 	}
-	if h.SPF, err = mail.ParseSPF(v.SPF); err != nil {
+	if v.Fingerprint = cmp.Or(v.Fingerprint, h.Fingerprint); v.Fingerprint == "none" {
+		v.Fingerprint = ""
+	}
+	if v.TestAddress != "" {
+		if h.TestAddress, err = mail.Parse(v.TestAddress); err != nil {
+			return nil, err
+		}
+	}
+	if h.SPF, err = mail.ParseSPF(cmp.Or(v.SPF, h.SPF)); err != nil {
 		return nil, err
 	}
 	if h.Fingerprint, err = mail.ParseFingerprint(v.Fingerprint); err != nil || v.User == "" {
@@ -106,7 +116,7 @@ func (v *smartHostShowVerb) Run(c *cli.Context, m *mailboxes) error {
 		{Name: "spf", Value: func(h row) any { return h.SPFTerms() }},
 		{Name: "fingerprint", Value: func(h row) any { return h.Fingerprint }, OmitIfEmpty: true},
 	}}.Show(c, v.Output, h)
-	return cmp.Or(err, fault.WithCode(mailcheck.TrySmartHost(c, h), fault.Unhealthy))
+	return cmp.Or(err, fault.WithCode(mailcheck.TrySmartHost(c, h, m.directory), fault.Unhealthy))
 }
 
 type smartHostDeleteVerb struct {

@@ -23,10 +23,25 @@ func (v *suspendVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err := m.changeAccount(c, a.Name, func(a *mail.Address) error { a.Suspended = true; return nil }); err != nil {
 		return err
 	}
+	a.Suspended = true
+	if away, _ := mailserver.ReadVacation(m.Root, a.Name, c.Now()); away || len(a.Forward) > 0 {
+		m.warnIfSuspended(c, a, "it neither forwards nor replies")
+	}
 	held, err := mailserver.Act(c, m.Root, mailserver.HoldQueued, a.Name)
 	m.noteRedirects(c, a.Name)
 	noteHeld(c, a.Name, held)
 	return errors.Join(err, mailserver.Kick(c, m.Root, a.Name))
+}
+
+// warnIfSuspended says what a suspension keeps from working, and how else to lock out someone who has left.
+func (m *mailboxes) warnIfSuspended(c *cli.Context, a *mail.Address, effect string) {
+	if user := m.directory.SuspendedUsers[mail.Domain(a.Name)]; user != "" {
+		c.Warnf("%s is suspended with its customer, so %s until: iwx-account resume %s", a.Name, effect, user)
+	} else if a.Suspended {
+		c.Warnf("%s is suspended, so %s", a.Name, effect)
+		c.Hint("to lock out only its user: iwx-mail password " + a.Name + ", then iwx-mail resume " + a.Name)
+		c.Hint("to make it an alias: iwx-mail alias add --replace " + a.Name + " TARGET")
+	}
 }
 
 func noteHeld(c *cli.Context, account string, held mailserver.Count) {

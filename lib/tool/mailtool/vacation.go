@@ -2,6 +2,7 @@ package mailtool
 
 import (
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"iwx/lib/cli"
@@ -11,7 +12,8 @@ import (
 
 type vacationVerb struct {
 	cli.Yes
-	End     bool   `name:"delete" aliases:"end" help:"Turn off the vacation reply."`
+	Until   string `xor:"end" placeholder:"DATE" help:"Last day on which to reply, such as 2027-08-31."`
+	End     bool   `xor:"end" name:"delete" aliases:"end" help:"Turn off the vacation reply."`
 	Address string `arg:"" complete:"account" help:"The account."`
 }
 
@@ -20,6 +22,9 @@ func (v *vacationVerb) Run(c *cli.Context, m *mailboxes) error {
 	a, err := m.account(v.Address)
 	if err != nil {
 		return err
+	}
+	if _, err := time.Parse(time.DateOnly, v.Until); v.Until != "" && (err != nil || v.Until < c.Now().Local().Format(time.DateOnly)) {
+		return fault.New(fault.Usage, "--until %.30q: expected today or a later date, as YYYY-MM-DD", v.Until)
 	}
 	text := ""
 	if !v.End {
@@ -40,8 +45,11 @@ func (v *vacationVerb) Run(c *cli.Context, m *mailboxes) error {
 		if text = string(read); strings.TrimSpace(text) == "" {
 			return fault.Hint(fault.New(fault.Usage, "the reply is empty"), "to stop replying: iwx-mail vacation %s --delete", a.Name)
 		}
+		if m.warnIfSuspended(c, a, "no reply is sent"); a.Discard {
+			c.Warnf("%s discards its mail, so no reply is sent until: iwx-mail edit %[1]s --incoming keep", a.Name)
+		}
 	}
-	if err := mailserver.SetVacation(c, m.Root, a.Name, text); err != nil {
+	if err := mailserver.SetVacation(c, m.Root, a.Name, text, v.Until); err != nil {
 		return err
 	}
 	if own := mailserver.ReadUserFilter(m.Root, a.Name).Vacation; own && !v.End {

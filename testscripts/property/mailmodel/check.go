@@ -119,6 +119,8 @@ func (t *test) table(args ...string) (rows [][]string) {
 // state returns the word of iwx-mail log for an arrival.
 func (a arrival) state(now stage) string {
 	switch {
+	case a.dropped:
+		return "discarded"
 	case a.held && now < released:
 		return "held"
 	case a.waits && now == whileFull:
@@ -134,7 +136,7 @@ func (a arrival) isCertain(now stage) bool { return !a.mayWait || now > whileFul
 // story returns what the tools must say about an arrival.
 func (a arrival) story(now stage) string {
 	state, to, folder := a.state(now), a.to, a.folder
-	if state == "held" && !a.redirected {
+	if a.dropped || state == "held" && !a.redirected {
 		to = a.forwarder
 	} else if state == "deferred" {
 		folder = ""
@@ -243,7 +245,7 @@ func (a arrival) hasSender(sender string) bool {
 
 // secrets returns what an outside recipient must not see.
 func (t *test) secrets(a arrival) []string {
-	list := []string{"x-iwx", "authenticated sender", t.block + homeHost}
+	list := []string{"x-iwx", "x-spam", "authenticated sender", t.block + homeHost}
 	if a.login != "" && a.login != a.from && a.forwarder == "" {
 		list = append(list, a.login)
 	}

@@ -32,7 +32,7 @@ func (t *test) mail(input string, args ...string) string {
 // setUp creates the directory with the tools, and waits until the node has it.
 func (t *test) setUp() {
 	for _, name := range t.domains {
-		t.keys[name] = regexp.MustCompile(`v=DKIM1;.*p=[\w+/=]+`).FindString(t.mail("", "domain", "add", "--yes", name))
+		t.addDomain(name)
 	}
 	t.hosted = strings.Fields(t.mail("", "domain", "list", "-H", "-o", "domain"))
 	var accounts string
@@ -66,6 +66,15 @@ func (t *test) setUp() {
 	}
 	last := "last@" + t.domains[0]
 	t.mail(password, "add", last)
+	t.awaitNode(last)
+}
+
+func (t *test) addDomain(name string) {
+	t.keys[name] = regexp.MustCompile(`v=DKIM1;.*p=[\w+/=]+`).FindString(t.mail("", "domain", "add", "--yes", name))
+}
+
+// awaitNode waits until the node has the address that was added last.
+func (t *test) awaitNode(last string) {
 	t.until("the node has the directory", func() bool {
 		return strings.Contains(feed("", "on", "web1", "sh", "-c", `cat "$(postconf -h config_directory)"/iwx/addresses || true`), last)
 	})

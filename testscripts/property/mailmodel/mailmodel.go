@@ -1,6 +1,6 @@
 // Package mailmodel is the property test of mail. From a seed, it generates domains, addresses, filters, lists and
 // messages (generate.go), and predicts where each message must arrive (model.go). It sends them through a manager and a
-// node (cluster.go), plays the rest of the world (outside.go), and compares (check.go).
+// node (cluster.go), plays the rest of the world (outside.go), and compares (check.go). Contact forms follow (forms.go).
 //
 // It runs commands with "on SERVER COMMAND...", where SERVER is manager or web1. The manager must send outside mail to
 // the address that ends in 240, its rspamd must ask the resolver there, and [SpamRule] must be in rspamd.local.lua.
@@ -22,11 +22,11 @@ import (
 // SpamRule makes spam of the messages that ask for it, and outweighs rspamd's opinion of the others. For the GTUBE strings,
 // rspamd would skip all other checks.
 const SpamRule = `rspamd_config.MODEL_SPAM = {
-  score = 30,
+  score = 100,
   callback = function(task) return task:get_header("X-Unwanted") == "true" end,
 }
 rspamd_config.MODEL_HAM = {
-  score = -30,
+  score = -100,
   callback = function(task) return task:get_header("X-Unwanted") == "false" end,
 }
 `
@@ -120,6 +120,9 @@ func (t *test) run() {
 		t.compareLog(released, name)
 	}
 	t.inspectOutside()
+
+	log.Print("sending forms")
+	t.checkForms()
 }
 
 // complete adds the date to all messages, and the signatures of strangers.

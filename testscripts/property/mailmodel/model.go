@@ -68,6 +68,7 @@ type arrival struct {
 	forwarder  string // the address that has forwarded or redirected it
 	redirected bool
 	held       bool // until the administrator releases spam
+	dropped    bool // spam that an account would forward
 	waits      bool // until its mailbox has room
 	mayWait    bool // it comes from the filter of a full mailbox
 }
@@ -120,7 +121,9 @@ func (d *directory) predict(m *message) *prediction {
 // follow takes a message to an address, and from there to its targets.
 func (p *prediction) follow(r route, to string) {
 	if !p.hosts(to) {
-		p.arrivals = append(p.arrivals, arrival{message: r.message, to: to, forwarder: r.last, redirected: r.redirected, held: r.last != "" && r.isSpam(), mayWait: r.mayWait})
+		a := arrival{message: r.message, to: to, forwarder: r.last, redirected: r.redirected, held: r.last != "" && r.isSpam(), mayWait: r.mayWait}
+		a.dropped = a.held && !r.redirected && p.addresses[r.last] != nil && p.addresses[r.last].account
+		p.arrivals = append(p.arrivals, a)
 		return
 	}
 	name, detail := splitDetail(to)
@@ -170,7 +173,11 @@ func (p *prediction) consult(r *route, owner string) {
 
 // deliver runs the filter of an account.
 func (p *prediction) deliver(r route, a *address) {
-	rule, after := a.rules[r.topic], r
+	rules := a.rules
+	if r.verdict == blocked {
+		rules = nil
+	}
+	rule, after := rules[r.topic], r
 	after.redirected, after.mayWait = true, r.mayWait || a.full
 	if rule.redirect != "" {
 		p.follow(after, rule.redirect)

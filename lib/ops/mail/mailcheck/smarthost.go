@@ -15,17 +15,18 @@ import (
 	"iwx/lib/condition"
 	"iwx/lib/mail"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
-// TrySmartHost connects to a smart host with TLS and logs in, as Postfix will. It sends no mail.
-func TrySmartHost(ctx context.Context, h *mail.SmartHost) error {
+// TrySmartHost connects to a smart host with TLS, logs in and names a sender and a recipient, as Postfix will. It sends no mail.
+func TrySmartHost(ctx context.Context, h *mail.SmartHost, d *mail.Directory) error {
 	ctx, cancel := fault.WithTimeout(ctx, 20*time.Second, "wait for its reply")
 	defer cancel()
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", h.String())
+	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", net.JoinHostPort(h.Host, h.Port))
 	if err == nil {
 		defer conn.Close()
 		defer context.AfterFunc(ctx, func() { conn.Close() })()
-		err = logIn(conn, h)
+		err = trySession(conn, h, testAddresses(h, d))
 	}
 	if err == nil {
 		return nil
@@ -34,7 +35,20 @@ func TrySmartHost(ctx context.Context, h *mail.SmartHost) error {
 	return fault.Hint(fault.Errorf("smart host %s: %w", h, fault.ExplainTimeout(ctx, err)), "%s", hint)
 }
 
-func logIn(conn net.Conn, h *mail.SmartHost) error {
+// testAddresses returns a few addresses, of which a working smart host takes at least one. Providers may insist on the
+// login's own address, or on a domain that they have verified.
+func testAddresses(h *mail.SmartHost, d *mail.Directory) []string {
+	if h.TestAddress != "" {
+		return []string{h.TestAddress}
+	}
+	list := lists.Map(slices.Concat(d.Domains, d.SendOnly), func(domain string) string { return "postmaster@" + domain })
+	if list = list[:min(len(list), 5)]; strings.Contains(h.User, "@") {
+		list = append(list, h.User)
+	}
+	return list
+}
+
+func trySession(conn net.Conn, h *mail.SmartHost, addresses []string) error {
 	config := mail.ClientTLS(h.Host, h.Fingerprint)
 	if h.ImplicitTLS() {
 		conn = tls.Client(conn, config)
@@ -53,13 +67,30 @@ func logIn(conn net.Conn, h *mail.SmartHost) error {
 		return err
 	}
 	defer client.Quit()
+	if err := logIn(client, h); err != nil {
+		return err
+	}
+	var first error
+	for _, address := range addresses {
+		if err = client.Mail(address); err == nil {
+			err = client.Rcpt(addresses[0])
+		}
+		if _ = client.Reset(); err == nil {
+			return nil
+		}
+		first = cmp.Or(first, fault.Wrap(err, "it refuses mail from and to %s", address))
+	}
+	hint := "ask its provider why this login may not send"
+	if h.User == "" {
+		hint = "if it needs a login, add --user NAME"
+	}
+	return fault.Hint(first, "%s\nif it takes only certain addresses: iwx-mail smart-host set %s --test-address ADDRESS", hint, h)
+}
+
+func logIn(client *smtp.Client, h *mail.SmartHost) (err error) {
 	_, offered := client.Extension("AUTH")
 	switch mechanisms := strings.Fields(strings.ToUpper(offered)); {
 	case h.User == "":
-		// A server that wants a login would otherwise make Postfix return every message.
-		if err = client.Mail(""); err != nil && offered != "" {
-			return fault.Hint(fault.Errorf("it refuses mail without a login: %w", err), "add --user NAME")
-		}
 		return nil
 	case slices.Contains(mechanisms, "PLAIN"):
 		err = client.Auth(smtp.PlainAuth("", h.User, h.Password, h.Host))
@@ -85,7 +116,7 @@ func (a *loginAuth) Next(_ []byte, more bool) (answer []byte, err error) {
 
 // checkSmartHost tests the connection and the login.
 func (d *domainChecker) checkSmartHost(ctx context.Context) {
-	if err := TrySmartHost(ctx, d.directory.SmartHost); err != nil {
+	if err := TrySmartHost(ctx, d.directory.SmartHost, d.directory); err != nil {
 		d.add("smart host", "failed", condition.Failed, fault.Message(err), fault.HintOf(err))
 	} else {
 		d.add("smart host", "ok", condition.OK, "", "")
@@ -122,6 +153,6 @@ func (d *domainChecker) checkSmartHostSPF(ctx context.Context, hint string) {
 		d.addDNSResult("SPF", err, condition.OK, "", "")
 	} else {
 		d.addDNSResult("SPF", err, condition.Unknown, "the SPF record does not allow the smart host's own address, and iwx knows no others",
-			"name what its provider requires: iwx-mail smart-host set "+h.Host+" --user NAME --spf include:NAME")
+			"name what its provider requires: iwx-mail smart-host set "+h.Host+" --spf include:NAME")
 	}
 }

@@ -1,0 +1,100 @@
+package mailserver
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"iwx/lib/mail"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
+)
+
+// A site may send as the domains of its account, and as those that the administrator has granted to its user in
+// Postfix's local_login_sender_maps. policy.lua enforces that.
+
+// listEntry matches an entry of a list in main.cf, where braces protect commas and spaces.
+var listEntry = input.Pattern(`(?:[^\s,{}]|\{(?:[^{}]|\{(?:[^{}]|\{[^{}]*\})*\})*\})+`)
+
+// readGrants returns mail.Directory.Grants for users, which are separated by spaces, and a record for grantsChanged.
+func (s *server) readGrants(ctx context.Context, users string) (grants map[string][]string, record string) {
+	grants = map[string][]string{}
+	for _, table := range listEntry().FindAllString(s.senderMaps, -1) {
+		if table == anySender || strings.HasSuffix(table, s.Table(logins)) {
+			continue
+		}
+		// postmap also fails if it finds nothing. A broken table grants nothing, and the status names who needs it.
+		out, _ := command.Filter(ctx, strings.ReplaceAll(users, " ", "\n")+"\n", "postmap", "-c", s.Postfix, "-q", "-", table)
+		for line := range strings.Lines(strings.ToLower(out)) {
+			if words := listEntry().FindAllString(line, -1); len(words) > 1 && grants[words[0]] == nil {
+				grants[words[0]] = lists.Map(words[1:], mail.Domain)
+			}
+		}
+	}
+	return grants, fmt.Sprint(users, "\n", grants, "\n")
+}
+
+// grantsChanged reports whether the administrator's tables have changed since they were applied.
+func (s *server) grantsChanged(ctx context.Context) bool {
+	applied, _ := atomicfile.ReadText(s.Table("grants"))
+	users, _, _ := strings.Cut(applied, "\n")
+	_, record := s.readGrants(ctx, users)
+	return record != applied
+}
+
+func (b *addressBook) mayUse(user, domain string) bool {
+	return b.Owners[domain] == user || slices.Contains(b.Grants[user], domain) || slices.Contains(b.Grants[user], "*")
+}
+
+// addSiteRights adds the lines for from_site in policy.lua. A site's line ends with the default senders of its user.
+func (b *addressBook) addSiteRights(line func(...any), hourly int) {
+	for _, name := range slices.Sorted(maps.Keys(b.Owners)) {
+		line("owner", name, b.Owners[name])
+	}
+	users := map[string]string{}
+	for user, names := range b.Senders {
+		users[names[0]] = user
+	}
+	for _, site := range b.Sites {
+		user := users[site.Domain]
+		senders := lists.Join(append([]string{site.Domain}, site.Others...), " ", func(name string) string {
+			if domain := b.enclosing(name); b.Owners[domain] == "" || b.mayUse(user, domain) {
+				name = domain
+			}
+			return "postmaster@" + name
+		})
+		line("site", site.UID, site.Domain, max(cmp.Or(site.Hourly, hourly), 0), user, senders)
+		for _, domain := range b.Grants[user] {
+			line("grant", user+"/"+domain)
+		}
+	}
+}
+
+// ungranted returns a line for each user with a site name in a mail domain that it may not send as.
+func (b *addressBook) ungranted() string {
+	var text strings.Builder
+	for _, user := range slices.Sorted(maps.Keys(b.Senders)) {
+		seen := map[string]bool{}
+		for _, name := range b.Senders[user] {
+			if domain := b.enclosing(name); b.Keys[domain] != "" && !b.mayUse(user, domain) && !seen[domain] {
+				seen[domain] = true
+				fmt.Fprintf(&text, "%s (user %s) for %s\n", name, user, domain)
+			}
+		}
+	}
+	return text.String()
+}
+
+func (p Places) ungranted() string { return filepath.Join(p.Rspamd, "iwx/ungranted") }
+
+// Ungranted describes the sites that would need a grant to be signed for the mail domain that they are in.
+func Ungranted(root string) []string {
+	text, _ := atomicfile.ReadText(PlacesAt(root).ungranted())
+	return strings.FieldsFunc(text, func(r rune) bool { return r == '\n' })
+}
