@@ -2,6 +2,7 @@ package archive
 
 import (
 	"cmp"
+	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -452,5 +453,8 @@ func parseDKIMKey(text string) (string, error) {
 		return "", err
 	}
 	block, _ := pem.Decode([]byte(text))
+	if _, err := x509.ParsePKCS1PrivateKey(block.Bytes); err != nil {
+		return "", fmt.Errorf("DKIM key: %w", err)
+	}
 	return string(pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: block.Bytes})), nil
 }

@@ -46,6 +46,7 @@ const (
 	KindFiles           = "files"            // site files or mailboxes are missing
 	KindDatabases       = "databases"        // sites cannot use their databases
 	KindCron            = "cron"             // no server runs the sites' jobs
+	KindZones           = "zones"            // their records disagree with the cluster, or an outside secondary lacks them
 	KindDNSSEC          = "dnssec"           // the keys of a signed zone, and its DS record
 )
 

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -21,10 +22,14 @@ import (
 	"iwx/lib/dns/bind"
 	"iwx/lib/lb"
 	"iwx/lib/local"
+	"iwx/lib/mail"
+	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // KindDNS is the kind of the item with which a server serves the cluster's zones.
@@ -81,8 +86,11 @@ func outsideServers(ctx context.Context, s *local.Server) (list []bind.Peer, err
 	if len(settings.Secondaries) == 0 {
 		return nil, nil
 	}
+	if settings.UnsignedTransfers {
+		list = lists.Map(settings.Secondaries, func(addr string) bind.Peer { return bind.Peer{Addr: netip.MustParseAddr(addr)} })
+	}
 	if settings.TransferKey == "" {
-		return nil, errors.New("cannot send zones to dns.secondaries: dns.transfer_key is not set")
+		return list, settings.CheckTransfers()
 	}
 	var key bind.Key
 	text, err := input.ReadFile(ctx, filepath.Join("/", s.Root, settings.TransferKey), 64<<10)
@@ -129,7 +137,17 @@ func ZonesOf(ctx context.Context, s *local.Server, names []string, edited []dns.
 		}
 	}
 	challenges, err := s.Store.ACMERecords(ctx)
+	if err != nil {
+		return nil, err
+	}
 	zones := dns.Needed(names, edited, adopted)
+	index := dns.IndexOf(zones)
+	domains, err := s.Store.ZoneMailWhere(ctx, func(name string) bool { return index.Of(name) != nil })
+	for _, stored := range domains {
+		zone, d := index.Of(stored.Name), MailDomain(stored.HostedDomain)
+		d.Copied = stored.Copied
+		zone.Mail = append(zone.Mail, d)
+	}
 	dns.AddTexts(zones, challenges)
 	for i := range zones {
 		z := &zones[i]
@@ -138,6 +156,12 @@ func ZonesOf(ctx context.Context, s *local.Server, names []string, edited []dns.
 		}
 	}
 	return zones, err
+}
+
+// MailDomain returns what zones need to know of a mail domain.
+func MailDomain(d mail.HostedDomain) dns.MailDomain {
+	record, _ := mail.KeyRecord(d.Key) // A domain without a key has no record.
+	return dns.MailDomain{Name: d.Name, SendOnly: d.SendOnly, Selector: mail.Selector, DKIM: record}
 }
 
 // Served returns a zone as BIND gets it. text is the result of dns.Render.
@@ -160,9 +184,32 @@ func zoneTemplate(s *local.Server) (string, error) {
 
 // ZoneDefaults returns the template of the zones, and the values for it that come from this
 // cluster.
-func (c *Cluster) ZoneDefaults(s *local.Server) (*dns.Defaults, error) {
+func (c *Cluster) ZoneDefaults(ctx context.Context, s *local.Server) (*dns.Defaults, error) {
 	template, err := zoneTemplate(s)
-	return c.zoneDefaults(template), err
+	in := c.zoneDefaults(template)
+	if err == nil && c.Mail.Revision != "" {
+		err = c.AddSenders(ctx, s, in)
+	}
+	return in, err
+}
+
+// AddSenders sets the SPF mechanisms, which ZoneDefaults leaves out while the cluster has no mail domain.
+func (c *Cluster) AddSenders(ctx context.Context, s *local.Server, in *dns.Defaults) error {
+	sources := in.Managers.Present // The standby sends after a takeover. A broken Postfix must not hold up the zones.
+	if outgoing, err := mailserver.FindOutgoing(ctx, s.Root); err == nil {
+		sources = append(outgoing.Public(c.Config.Cluster), sources[1:]...)
+	}
+	in.Senders = nil
+	for i, addr := range sources {
+		if host.IsPublic(addr) && !slices.Contains(sources[:i], addr) {
+			in.Senders = append(in.Senders, dns.SPFTerm(addr))
+		}
+	}
+	relay, err := s.Store.SmartHost(ctx)
+	if relay != nil {
+		in.Relay = relay.SPFTerms()
+	}
+	return err
 }
 
 // zoneDefaults returns the template with the values for it: the cluster's servers, and the addresses of web
@@ -180,6 +227,9 @@ func (c *Cluster) zoneDefaults(template string) *dns.Defaults {
 		in.Servers[i].Addrs = c.Public(in.Servers[i].Addrs...)
 	}
 	c.addFormerManagers(in)
+	in.Backups = lists.Filter(in.Servers, func(server dns.Host) bool {
+		return len(server.Addrs) > 0 && slices.ContainsFunc(c.Config.Mail.BackupMX, func(name string) bool { return strings.EqualFold(name, server.Name) })
+	})
 	return in
 }
 
@@ -251,7 +301,7 @@ func (c *Cluster) primary(ctx context.Context, s *local.Server, unchanged func(*
 	if err != nil {
 		return nil, err
 	}
-	defaults, err := c.ZoneDefaults(s)
+	defaults, err := c.ZoneDefaults(ctx, s)
 	if err != nil {
 		return nil, err
 	}

@@ -7,37 +7,29 @@ import (
 	"strings"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
-// Add adds a record with data to the set of key. From then on, that set is the administrator's and no longer
-// follows the cluster. ttl applies to the whole set; nil keeps it. changed is false if the record is there
-// already. Add fails if the zone would become invalid, or a name of a site would no longer lead to the
-// cluster.
+// Add adds a record with data to the set of key, whose generated records still follow the cluster. ttl applies to the
+// whole set; nil keeps it. changed is false if the record is there already. Add fails if the zone would become invalid,
+// or a name of a site would no longer lead to the cluster.
 func (z *Zone) Add(cluster *Defaults, key Key, data string, ttl *uint32) (changed bool, err error) {
-	before, err := z.Compose(cluster)
+	generated, err := z.defaults(cluster)
 	if err != nil {
 		return false, err
 	}
-	set := findSet(before, key)
-	has := slices.Contains(set.Data, data)
-	if has && (ttl == nil || *ttl == set.TTL) {
+	before, own := z.compose(cluster, generated), z.own(generated, key)
+	has := slices.Contains(append(z.inherited(own, generated), own.Data...), data)
+	if has && (ttl == nil || *ttl == own.TTL) {
 		return false, nil
 	}
+	if len(own.Data) == 0 && !own.Follows && slices.ContainsFunc(findSet(generated, key).Data, IsSPF) {
+		own.Except = []string{spf} // It was deleted with the whole set.
+	}
 	if !has {
-		set.Data = append(slices.Clone(set.Data), data)
+		own.Data = append(slices.Clone(own.Data), data)
 	}
-
-	// In an imported zone, the administrator's addresses replace the cluster's of both types. Keep the
-	// cluster's of the other type.
-	isAddress := func(kind string) bool { return kind == "A" || kind == "AAAA" }
-	for _, other := range before {
-		if z.Imported && isAddress(key.Type) && isAddress(other.Type) && other.Name == key.Name && other.Type != key.Type && !other.Custom {
-			if err := z.replace(cluster, other); err != nil {
-				return false, err
-			}
-		}
-	}
-	if err := z.put(cluster, set, ttl, before); err != nil {
+	if err := z.put(cluster, own, ttl, generated, before); err != nil {
 		return false, err
 	}
 	after, err := z.Compose(cluster)
@@ -54,48 +46,64 @@ func (z *Zone) Add(cluster *Defaults, key Key, data string, ttl *uint32) (change
 // Edit replaces the records of the set of key with a single record of data. If data is "", it changes only the
 // TTL. A ttl of nil keeps the TTL. changed is false if the set is like that already.
 func (z *Zone) Edit(cluster *Defaults, key Key, data string, ttl *uint32) (changed bool, err error) {
-	before, err := z.Compose(cluster)
+	generated, err := z.defaults(cluster)
 	if err != nil {
 		return false, err
 	}
-	set := findSet(before, key)
-	if len(set.Data) == 0 {
+	before, own := z.compose(cluster, generated), z.own(generated, key)
+	switch served := findSet(before, key); {
+	case len(served.Data) == 0:
 		return false, z.missing(key)
-	}
-	old := set
-	if data != "" {
-		set.Data = []string{data}
-	}
-	if slices.Equal(set.Data, old.Data) && (ttl == nil || *ttl == old.TTL) {
+	case data != "" && !slices.Equal(served.Data, []string{data}):
+		own.Except = lists.Filter(lists.Map(without(slices.Concat(served.Data, own.Except), data), identity), IsSPF)
+		own.Data, own.Follows = []string{data}, false
+	case ttl == nil || *ttl == served.TTL:
 		return false, nil
+	case len(own.Data) == 0:
+		own.Follows = true
 	}
-	return true, z.put(cluster, set, ttl, before)
+	return true, z.put(cluster, own, ttl, generated, before)
 }
 
 // Delete deletes the record of key that has data. If data is "", it deletes the whole set, and if key.Type
 // is "" too, all sets of the name. It returns the number of deleted records, and fails if there are none.
 func (z *Zone) Delete(cluster *Defaults, key Key, data string) (n int, err error) {
-	list, err := z.Compose(cluster)
+	generated, err := z.defaults(cluster)
 	if err != nil {
 		return 0, err
+	}
+	list := z.compose(cluster, generated)
+	matches := func(d string) bool { // Case matters only in quoted text.
+		return data == "" || d == data || !strings.Contains(d, `"`) && strings.EqualFold(d, data)
 	}
 	for _, set := range list {
 		if set.Name != key.Name || key.Type != "" && set.Type != key.Type {
 			continue
 		}
-		had := len(set.Data)
-		wasForeign := z.Imported && set.Custom && leadsSomewhere(set.Type) && !slices.ContainsFunc(set.Data, cluster.isWeb)
-		set.Data = slices.DeleteFunc(slices.Clone(set.Data), func(d string) bool { // Case matters only in quoted text.
-			return data == "" || d == data || !strings.Contains(d, `"`) && strings.EqualFold(d, data)
-		})
-		if had == len(set.Data) {
+		own := z.own(generated, set.Key())
+		inherited := z.inherited(own, generated)
+		gone := len(lists.Filter(slices.Concat(inherited, own.Data), matches))
+		if n += gone; gone == 0 {
 			continue
 		}
-		if n += had - len(set.Data); wasForeign && len(set.Data) == 0 { // The former host's address gives way to the cluster's.
-			z.Reset(set.Name, set.Type)
-		} else if err := z.replace(cluster, set); err != nil {
-			return n, err
+		own.Data = lists.Filter(own.Data, func(d string) bool { return !matches(d) })
+		own.Except = slices.Concat(own.Except, lists.Map(lists.Filter(inherited, matches), identity))
+		switch {
+		case len(own.Data) > 0:
+			if set.Type != "TXT" && len(inherited) > 0 && len(without(inherited, own.Except...)) == 0 {
+				own.Follows, own.Except = false, nil // The cluster has no part in this set any more.
+			}
+		case gone < len(set.Data), len(inherited) == 0 && identity(data) != data: // A generated policy takes over.
+			own.Follows = true
+		case z.Imported && set.Custom && leadsSomewhere(set.Type) && !slices.ContainsFunc(set.Data, cluster.isWeb):
+			z.Reset(set.Name, set.Type) // The former host's address gives way to the cluster's.
+			continue
+		default:
+			own.Follows, own.Except = false, nil
 		}
+		z.Reset(set.Name, set.Type) // In an imported zone, that may uncover a generated set.
+		uncovered, _ := z.defaults(cluster)
+		z.store(own, findSet(uncovered, set.Key()))
 	}
 	if n == 0 {
 		return 0, z.missing(key)
@@ -109,40 +117,53 @@ func (z *Zone) missing(key Key) error {
 
 // findSet returns the set of a key, without Data if there is none.
 func findSet(list []Set, key Key) Set {
-	if i := slices.IndexFunc(list, func(o Set) bool { return o.Key() == key }); i >= 0 {
-		return list[i]
+	if set := lookupSet(list, key); set != nil {
+		return *set
 	}
 	return Set{Name: key.Name, Type: key.Type, TTL: DefaultTTL}
 }
 
+func lookupSet(list []Set, key Key) *Set {
+	return lists.Find(list, func(s Set) bool { return s.Key() == key })
+}
+
+// Owns reports whether a record is the administrator's.
+func (z *Zone) Owns(key Key, data string) bool {
+	return slices.Contains(findSet(z.Sets, key).Data, data)
+}
+
+// own returns the administrator's set of a key, or else one that would change nothing.
+func (z *Zone) own(generated []Set, key Key) Set {
+	if set := lookupSet(z.Sets, key); set != nil {
+		return *set
+	}
+	follows := slices.ContainsFunc(generated, func(s Set) bool { // In an imported zone, an address replaces both types.
+		return s.Name == key.Name && len(s.Data) > 0 && (s.Type == key.Type || z.Imported && isAddress(s.Type) && isAddress(key.Type))
+	})
+	return Set{Name: key.Name, Type: key.Type, TTL: findSet(generated, key).TTL, Follows: follows}
+}
+
 // put stores set in place of the records with its name and type, and checks the zone. A ttl of nil keeps
 // that of the set. before has the zone's sets before the change, so that only new problems count.
-func (z *Zone) put(cluster *Defaults, set Set, ttl *uint32, before []Set) error {
+func (z *Zone) put(cluster *Defaults, set Set, ttl *uint32, generated, before []Set) error {
 	if z.delegates(set.Name) && set.Type != "NS" && set.Type != "DS" {
 		return fault.New(fault.Usage, "%s belongs to another zone below %s", fullName(set.Name, z.Name), z.Name)
 	}
 	if ttl != nil {
 		set.TTL = *ttl
 	}
-	if err := z.replace(cluster, set); err != nil {
-		return err
-	}
+	z.store(set, findSet(generated, set.Key()))
 	return z.Check(cluster, before)
 }
 
-// replace stores set among the administrator's sets, in place of one with the same name and type. A set
-// without data is stored only if it has to hide a default record.
-func (z *Zone) replace(cluster *Defaults, set Set) error {
-	z.Sets = slices.DeleteFunc(slices.Clone(z.Sets), func(o Set) bool { return o.Key() == set.Key() })
-	if len(set.Data) == 0 {
-		list, err := z.defaults(cluster)
-		if err != nil || !slices.ContainsFunc(list, func(o Set) bool { return o.Key() == set.Key() }) {
-			return err
-		}
+// store puts a set among the administrator's, in place of the one with its key, unless it makes no difference to the
+// generated set.
+func (z *Zone) store(set, generated Set) {
+	z.Reset(set.Name, set.Type)
+	if len(set.Data)+len(set.Except) > 0 || set.Follows && set.TTL != generated.TTL || !set.Follows && len(generated.Data) > 0 {
+		z.Sets = append(z.Sets, set)
+		slices.SortFunc(z.Sets, compareSets)
 	}
-	z.Sets = append(z.Sets, set)
-	slices.SortFunc(z.Sets, compareSets)
-	return nil
 }
 
 // Check fails if a change has made records that resolvers cannot use, or if BIND would not load the zone.

@@ -103,7 +103,7 @@ func TestSame(t *testing.T) {
 		}
 	}
 	ttl := uint32(60)
-	if changed, err := z.Edit(around(), dns.Key{"www", "A"}, "", &ttl); !changed || err != nil || z.Sets[0].TTL != 60 || len(z.Sets[0].Data) != 1 {
+	if changed, err := z.Edit(around(), dns.Key{"www", "A"}, "", &ttl); !changed || err != nil || z.Sets[0].TTL != 60 || len(z.Sets[0].Data) != 0 || !z.Sets[0].Follows {
 		t.Errorf("%v, %v, %v", changed, err, z.Sets)
 	}
 }

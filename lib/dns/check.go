@@ -71,6 +71,11 @@ func Problems(zone string, list []Set) (found []Problem) {
 		if c.missingDot(s.Name) {
 			add(Mistake, fault.New(fault.Usage, "%s: is a trailing dot missing after %s?", fullName(s.Name, zone), s.Name))
 		}
+		for _, tag := range []string{spf, dmarc} {
+			if s.Type == "TXT" && len(s.Data) > 1 && len(without(s.Data, tag)) < len(s.Data)-1 {
+				add(Mistake, fault.New(fault.Usage, "%s has several %s records, so mail servers accept none of them: merge them into one", fullName(s.Name, zone), strings.ToUpper(tag[2:len(tag)-1])))
+			}
+		}
 		for _, data := range s.Data {
 			if s.Type == "TXT" && strings.Contains(data, `\\;`) {
 				add(Mistake, fault.New(fault.Usage, `%s TXT contains \; but ; only needs a \ in zone files, outside quotes`, fullName(s.Name, zone)))

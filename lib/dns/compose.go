@@ -16,6 +16,14 @@ import (
 // Compose returns all records of the zone but its SOA: the administrator's, and the defaults that they do
 // not replace. The apex comes first, then the names in their order.
 func (z *Zone) Compose(cluster *Defaults) ([]Set, error) {
+	generated, err := z.defaults(cluster)
+	if err != nil {
+		return nil, err
+	}
+	return z.compose(cluster, generated), nil
+}
+
+func (z *Zone) compose(cluster *Defaults, generated []Set) []Set {
 	replaced := map[Key]bool{}
 	hasOwn, hasOwnCNAME := map[string]bool{}, map[string]bool{} // by name: the administrator's records
 	for i := range z.Sets {
@@ -26,20 +34,16 @@ func (z *Zone) Compose(cluster *Defaults) ([]Set, error) {
 			hasOwnCNAME[set.Name] = hasOwnCNAME[set.Name] || set.Type == "CNAME" && set.Name != Apex
 		}
 	}
-	list, err := z.defaults(cluster)
-	if err != nil {
-		return nil, err
-	}
-	// Drop the defaults that the administrator has replaced, or that would share a name with a CNAME.
-	list = slices.DeleteFunc(list, func(set Set) bool {
-		return replaced[set.Key()] || hasOwnCNAME[set.Name] || set.Type == "CNAME" && hasOwn[set.Name]
+	generated = lists.Filter(generated, func(set Set) bool { // A CNAME cannot share its name.
+		return len(set.Data) > 0 && !hasOwnCNAME[set.Name] && !(set.Type == "CNAME" && hasOwn[set.Name])
 	})
-	for _, set := range z.Sets {
-		if len(set.Data) > 0 {
-			set.Custom = true
-			list = append(list, set)
+	list := lists.Filter(generated, func(set Set) bool { return !replaced[set.Key()] })
+	for _, own := range z.Sets {
+		if data := append(z.inherited(own, generated), own.Data...); len(data) > 0 {
+			list = append(list, Set{Name: own.Name, Type: own.Type, TTL: own.TTL, Data: data, Custom: len(own.Data) > 0})
 		}
 	}
+	list = z.addNameServers(list, cluster)
 	for _, set := range z.Texts { // the challenges of a certificate authority
 		if i := slices.IndexFunc(list, func(o Set) bool { return o.Key() == set.Key() }); i >= 0 {
 			list[i].Data = slices.Concat(list[i].Data, set.Data)
@@ -48,7 +52,41 @@ func (z *Zone) Compose(cluster *Defaults) ([]Set, error) {
 		}
 	}
 	slices.SortFunc(list, compareSets)
-	return list, nil
+	return list
+}
+
+// inherited returns the data of the generated records that are served along with one of the administrator's sets.
+func (z *Zone) inherited(s Set, generated []Set) []string {
+	needsSPF := func(d MailDomain) bool { return !d.Copied && d.Name == fullName(s.Name, z.Name) }
+	if !s.Follows && (s.Type != "TXT" || len(s.Data) == 0 || !slices.ContainsFunc(z.Mail, needsSPF)) {
+		return nil
+	}
+	data := without(findSet(generated, s.Key()).Data, slices.Concat(s.Data, s.Except)...)
+	return lists.Filter(data, func(data string) bool { return s.Follows || IsSPF(data) })
+}
+
+// without returns the data of records, except those with the same identity as one of the others.
+func without(data []string, others ...string) []string {
+	gone := lists.Set(lists.Map(others, identity))
+	return lists.Filter(data, func(data string) bool { return !gone[identity(data)] })
+}
+
+// addNameServers gives the cluster's servers in turn to those configured name servers in the zone that have no address.
+// BIND would not load the zone otherwise.
+func (z *Zone) addNameServers(list []Set, cluster *Defaults) []Set {
+	l := sets{list}
+	for i, full := range cluster.Nameservers {
+		if name, inZone := relativeName(full, z.Name); inZone && len(cluster.Servers) > 0 {
+			c := contentsOf(z.Name, l.list)
+			if at := c.find(name); at["A"] == nil && at["AAAA"] == nil && at["CNAME"] == nil && !c.delegated(name) && !z.delegates(name) {
+				l.addAddresses(name, cluster.Servers[i%len(cluster.Servers)].Addrs)
+			}
+		}
+	}
+	for i := len(list); i < len(l.list); i++ {
+		l.list[i].TTL = findSet(z.Sets, l.list[i].Key()).TTL
+	}
+	return l.list
 }
 
 // Compare counts the records that are in both lists, only in after, and only in before. It ignores TTLs. A
@@ -99,20 +137,20 @@ func rank(kind string) int {
 }
 
 // defaults returns the records that the cluster gives a zone: its name servers, the delegations of zones
-// below it, the records of the template unless the zone is imported, and the addresses of sites in it.
+// below it, the records of the template unless the zone is imported, the addresses of sites in it, and its mail records.
 func (z *Zone) defaults(cluster *Defaults) ([]Set, error) {
 	list := &sets{}
 	list.nameServers(Apex, z.Name, cluster)
 	for _, cut := range z.Cuts {
 		list.nameServers(cut, cut+"."+z.Name, cluster)
 	}
-	if !z.Imported {
+	if !z.Imported || z.Kept {
 		made, err := fromTemplate(z.Name, cluster)
 		if err != nil {
 			return nil, err
 		}
 		list.list = append(list.list, slices.DeleteFunc(made, func(set Set) bool {
-			return list.has(set.Key()) || z.delegates(set.Name)
+			return list.has(set.Key()) || z.delegates(set.Name) || z.Kept && isAddress(set.Type) && (set.Name == Apex || set.Name == "www")
 		})...)
 	}
 	for _, host := range z.SiteNames() {
@@ -122,12 +160,13 @@ func (z *Zone) defaults(cluster *Defaults) ([]Set, error) {
 		// A site gets the cluster's addresses, unless its name has an alias, or in an imported zone an
 		// address of either type.
 		overrides := func(set Set) bool {
-			return set.Name == host && (set.Type == "CNAME" || z.Imported && (set.Type == "A" || set.Type == "AAAA"))
+			return set.Name == host && !set.Follows && (set.Type == "CNAME" || z.Imported && isAddress(set.Type))
 		}
 		if !slices.ContainsFunc(list.list, overrides) && !slices.ContainsFunc(z.Sets, overrides) {
 			list.addAddresses(host, cluster.Web)
 		}
 	}
+	z.addMail(list, cluster)
 	return list.list, nil
 }
 

@@ -2,8 +2,8 @@
 // the cluster's and the administrator's, checks them, and reads and writes zone files (RFC 1035 §5).
 // Package bind serves the zones, and keeps their serials.
 //
-// A site's zone follows the cluster: its name servers are the manager and the nodes, and its addresses
-// the virtual IPs. Only the RRsets (RFC 2181 §5) that the administrator has changed stay as they are.
+// A zone is a pure function, Zone.Compose, of the sites and mail domains in it, the cluster's Defaults, and the
+// administrator's RRsets (RFC 2181 §5). Only the last are stored: no generated record is ever copied into them.
 package dns
 
 import (
@@ -32,6 +32,11 @@ type Set struct {
 	TTL    uint32   `json:"ttl"`  // seconds
 	Data   []string `json:"data"` // as in zone files, names with a final dot: "10 mail.example.org."
 	Custom bool     `json:"-"`    // it is the administrator's
+
+	// The administrator's set replaces the generated one, unless it Follows the cluster: then it adds its Data, and sets
+	// the TTL. A generated SPF record also stays beside other texts. Except has the generated records that were deleted.
+	Follows bool     `json:"follows,omitempty"`
+	Except  []string `json:"except,omitempty"`
 }
 
 // Key identifies a Set in a zone.
@@ -52,9 +57,10 @@ type Zone struct {
 	Key    *SigningKey `json:"-"` // nil unless it is signed
 	Week   int64       `json:"-"` // the SigningWeek, if it is signed
 
-	Hosts []string `json:"-"` // names of sites in the zone, relative to it
-	Cuts  []string `json:"-"` // our zones beneath it, relative to it
-	Texts []Set    `json:"-"` // TXT records with which certificate authorities check names, added by AddTexts for a while
+	Hosts []string     `json:"-"` // names of sites in the zone, relative to it
+	Cuts  []string     `json:"-"` // our zones beneath it, relative to it
+	Mail  []MailDomain `json:"-"` // those that lie in the zone
+	Texts []Set        `json:"-"` // TXT records with which certificate authorities check names, added by AddTexts for a while
 }
 
 // FollowSerial makes sure that the zone's serials come after one that it had elsewhere, so that existing secondaries
@@ -88,6 +94,10 @@ type Defaults struct {
 	Mail        []netip.Addr // that accept mail
 	Template    string       // of a site's zone, see Fields; "" is the built-in one
 	Managers    Managers
+
+	Backups []Host   // that accept mail while the manager is down
+	Senders []string // SPF mechanisms for the addresses from which mail leaves
+	Relay   []string // those of the smart host
 }
 
 // Needed returns the zones to serve, sorted by name, with their Hosts and Cuts. siteNames are the domains
@@ -100,6 +110,7 @@ func Needed(siteNames []string, stored []Zone, byHand []string) []Zone {
 			if z.Kept && isName[z.Name] {
 				z.Imported, z.Kept = false, false
 			}
+			z.Hosts, z.Cuts, z.Mail, z.Texts = nil, nil, nil, nil
 			z.IsSite = z.Imported && isName[z.Name]
 			zones[z.Name] = &z
 		}
@@ -132,6 +143,59 @@ func Needed(siteNames []string, stored []Zone, byHand []string) []Zone {
 	return list
 }
 
+// Purpose returns why the zone is needed without a site of its name, or "" if it is not. leaving has the names that
+// sites are giving up, and servers the mail and name servers of other zones.
+func (z *Zone) Purpose(cluster *Defaults, leaving map[string]bool, servers []string) string {
+	others := slices.Concat(lists.Filter(z.Hosts, func(host string) bool { return !leaving[fullName(host, z.Name)] }), z.Cuts)
+	switch {
+	case slices.ContainsFunc(cluster.Nameservers, func(name string) bool { return Within(name, z.Name) }):
+		return "the cluster's name servers"
+	case slices.ContainsFunc(servers, func(name string) bool { return Within(name, z.Name) }):
+ return "a mail or name server of another zone"
+	case len(others) > 0:
+		return "records of " + fullName(others[0], z.Name)
+	case len(z.Mail) > 0:
+		return "the mail records of " + z.Mail[0].Name
+	case slices.ContainsFunc(z.Sets, func(s Set) bool { return len(s.Data) > 0 }):
+		return "records that iwx did not generate"
+	}
+	return ""
+}
+
+// Within reports whether a name is a domain or lies below it.
+func Within(name, domain string) bool { return strings.HasSuffix("."+name, "."+domain) }
+
+// Relative returns a full name that lies in the zone as its records have it.
+func (z *Zone) Relative(name string) string {
+	name, _ = relativeName(name, z.Name)
+	return name
+}
+
+// Lines returns a line such as "www.example.org A 192.0.2.1" for each record in some sets of the zone.
+func (z *Zone) Lines(sets []Set) (lines []string) {
+	for _, set := range sets {
+		for _, data := range set.Data {
+			lines = append(lines, fullName(set.Name, z.Name)+" "+set.Type+" "+data)
+		}
+	}
+	return lines
+}
+
+// Index has zones by name.
+type Index map[string]*Zone
+
+// IndexOf returns an index that points into the list.
+func IndexOf(zones []Zone) Index {
+	index := make(Index, len(zones))
+	for i := range zones {
+		index[zones[i].Name] = &zones[i]
+	}
+	return index
+}
+
+// Of returns the zone in which a name lies, or nil.
+func (x Index) Of(name string) *Zone { return x[closest(name, x)] }
+
 // closest returns the zone that a name lies in, "" if there is none.
 func closest(name string, zones map[string]*Zone) string {
 	for ; name != ""; name = parentName(name) {
@@ -154,12 +218,9 @@ func AddTexts(zones []Zone, texts map[string][]string) {
 	if len(texts) == 0 {
 		return
 	}
-	index := map[string]*Zone{}
-	for i := range zones {
-		index[zones[i].Name] = &zones[i]
-	}
+	index := IndexOf(zones)
 	for name, list := range texts {
-		zone := index[closest(name, index)]
+		zone := index.Of(name)
 		if zone == nil {
 			continue
 		}

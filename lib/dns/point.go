@@ -15,6 +15,14 @@ func (d *Defaults) isWeb(addr string) bool {
 	return slices.ContainsFunc(d.Web, func(web netip.Addr) bool { return web.Unmap().String() == addr })
 }
 
+func isAddress(kind string) bool { return kind == "A" || kind == "AAAA" }
+
+// has reports whether an address is one of the cluster's.
+func (d *Defaults) has(text string) bool {
+	addr, _ := netip.ParseAddr(text)
+	return d.isWeb(text) || slices.Contains(d.Mail, addr) || slices.ContainsFunc(d.Servers, func(h Host) bool { return slices.Contains(h.Addrs, addr) })
+}
+
 // Reset removes the administrator's records of a name and some types, so that the defaults apply again.
 func (z *Zone) Reset(name string, kinds ...string) {
 	z.Sets = slices.DeleteFunc(slices.Clone(z.Sets), func(s Set) bool { return s.Name == name && slices.Contains(kinds, s.Type) })

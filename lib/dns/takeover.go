@@ -68,16 +68,13 @@ func (m *Managers) extendSPF(data string) string {
 		return data
 	}
 	terms := strings.Fields(strings.ReplaceAll(strings.TrimSuffix(rest, `"`), `" "`, ""))
-	term := func(addr netip.Addr) string {
-		return map[bool]string{true: "ip4:", false: "ip6:"}[addr.Is4()] + addr.String()
-	}
 	listed := func(addr netip.Addr) bool {
-		return slices.Contains(terms, term(addr)) || slices.Contains(terms, "+"+term(addr))
+		return slices.Contains(terms, SPFTerm(addr)) || slices.Contains(terms, "+"+SPFTerm(addr))
 	}
 	added := ""
 	for _, addr := range m.Present {
 		if !listed(addr) {
-			added += " " + term(addr)
+			added += " " + SPFTerm(addr)
 		}
 	}
 	if added == "" || !slices.ContainsFunc(slices.Concat(m.Present, m.Former), listed) {
@@ -87,4 +84,9 @@ func (m *Managers) extendSPF(data string) string {
 		return `"v=spf1` + added + ` " "` + rest
 	}
 	return `"v=spf1` + added + " " + rest
+}
+
+// SPFTerm returns the SPF mechanism that allows an address.
+func SPFTerm(addr netip.Addr) string {
+	return map[bool]string{true: "ip4:", false: "ip6:"}[addr.Is4()] + addr.String()
 }

@@ -113,7 +113,7 @@ func Parts() []Part {
 		{
 			Name: Zone, Covered: described, ByDomain: true,
 			Tables: []string{"zone"},
-			Fields: []string{"archive.Account Zones", "dns.Zone Name Imported Kept Sets Shift", "dns.Set Name Type TTL Data"},
+			Fields: []string{"archive.Account Zones", "dns.Zone Name Imported Kept Sets Shift", "dns.Set Name Type TTL Data Follows Except"},
 		},
 		{
 			Name: ZoneKey, Covered: Release | Delete, ByDomain: true,
@@ -136,7 +136,7 @@ func Parts() []Part {
 				"site.Site CreatedAt CreatedBy Restarts Purges Additional SuspendedWithAccount SuspendedForSplit",
 				"archive.Site Created",
 				"site.Database Site Own",
-				"dns.Zone IsSite Week Hosts Cuts Texts",
+				"dns.Zone IsSite Week Hosts Cuts Texts Mail",
 				"dns.Set Custom",
 			},
 		},

@@ -4,9 +4,11 @@ import (
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/x509"
+	"encoding/asn1"
 	"encoding/base64"
 	"encoding/pem"
 	"fmt"
+	"math/big"
 
 	"iwx/lib/sys/fault"
 )
@@ -33,10 +35,15 @@ func KeyRecord(key string) (string, error) {
 	if block == nil {
 		return "", fault.Errorf("the DKIM key is not in PEM format")
 	}
-	private, err := x509.ParsePKCS1PrivateKey(block.Bytes)
-	if err != nil {
+	// Package x509 would also verify the primes, which takes too long for thousands of zones. See RFC 8017 §A.1.2.
+	var private struct {
+		Version int
+		N       *big.Int
+		E       int
+	}
+	if _, err := asn1.Unmarshal(block.Bytes, &private); err != nil {
 		return "", fmt.Errorf("DKIM key: %w", err)
 	}
-	public, err := x509.MarshalPKIXPublicKey(&private.PublicKey)
+	public, err := x509.MarshalPKIXPublicKey(&rsa.PublicKey{N: private.N, E: private.E})
 	return "v=DKIM1; k=rsa; p=" + base64.StdEncoding.EncodeToString(public), err
 }

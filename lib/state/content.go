@@ -104,7 +104,7 @@ var contents = [...]content{
 	{table: "zone", carried: "name zone"},
 	{table: "zone_key", carried: "zone key active", measured: "parent", why: "the parent zone is asked again"},
 	{table: "dns_provider", carried: "zone provider"},
-	{table: "mail_domain", carried: "name dkim send_only lists"},
+	{table: "mail_domain", carried: "name dkim send_only lists derived"},
 	{table: "mail_smart_host", carried: "id host"},
 	{table: "mail_address", carried: "name address"},
 	{table: "mail_revision", carried: "id revision alert_only"},

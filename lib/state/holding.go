@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/dns"
 	"iwx/lib/inventory"
 	"iwx/lib/mail"
 	"iwx/lib/site"
@@ -52,6 +53,11 @@ type handover struct {
 // beginHandover notes who owns what before a change. It reads little unless the change gives up a name.
 func (t *tx) beginHandover(c *SiteChange) (h *handover, err error) {
 	h = &handover{tx: t, change: c}
+	for _, name := range c.KeptZones { // These become holdings now, so that they get an owner.
+		if err := t.exec(keepZone, name); err != nil {
+			return nil, err
+		}
+	}
 	domains, staying := slices.Clone(c.Ended), map[string]string{}
 	for i := range c.Specs {
 		domains = append(domains, c.Specs[i].Domain)
@@ -101,6 +107,9 @@ func (h *handover) finish() error {
 			if err := h.take(s, taken); err != nil {
 				return err
 			}
+			if err := h.rejoinZones(s.User, taken); err != nil {
+				return err
+			}
 		}
 	}
 	if len(h.before)+len(c.Assigned)+len(c.DeletedZones) == 0 {
@@ -125,14 +134,21 @@ func (h *handover) release() error {
 		}
 		deleted := slices.Contains(h.change.DeletedAccounts, held.User) && held.Part.In(inventory.Delete)
 		if err == nil && (deleted || orphaned && named && held.Part.In(inventory.Release)) {
-			err = h.setAside(held)
+			err = h.setAside(held, owners)
 		}
 	}
 	return err
 }
 
-// setAside moves the rows of a holding to former_part, unless other sites depend on them.
-func (h *handover) setAside(held Holding) error {
+// setAside moves the rows of a holding to former_part, unless others depend on them.
+func (h *handover) setAside(held Holding, owners Owners) error {
+	if held.Part.Name == inventory.Zone {
+		dependents, err := all(h.tx, column[string], zoneDependents, held.Domain)
+		if err != nil || slices.ContainsFunc(dependents, func(name string) bool { return owners.Of(name).User != held.User }) ||
+			slices.ContainsFunc(h.change.NameServers, func(name string) bool { return dns.Within(name, held.Domain) }) {
+			return err
+		}
+	}
 	var needed bool
 	query := `SELECT ` + cmp.Or(domainTable(held.Part.Tables[0]).needed, "?1 IS NULL")
 	if err := h.row(query, []any{held.Domain}, []any{&needed}); err != nil || needed {

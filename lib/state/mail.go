@@ -245,7 +245,7 @@ func (t *tx) saveMail(c *SiteChange) error {
 		return err
 	}
 	for _, d := range domains {
-		if err := t.putMailDomain(d.Name, d.Key, d.SendOnly); err != nil {
+		if err := t.putMailDomain(d.Name, d.Key, d.SendOnly, false); err != nil {
 			return err
 		}
 		if err := t.exec(setMailLists, d.Name, jsonText{d.Lists}); err != nil {
@@ -263,24 +263,26 @@ func (t *tx) saveMail(c *SiteChange) error {
 // AddMailDomain adds a domain with mailboxes and its DKIM key, or gives mailboxes to a send-only domain.
 // Repeating it is safe: a domain keeps its key.
 func (s *Store) AddMailDomain(ctx context.Context, domain, key string) error {
-	return s.changeMail(ctx, func(t *tx) error { return t.putMailDomain(domain, key, false) })
+	return s.changeMail(ctx, func(t *tx) error { return t.putMailDomain(domain, key, false, true) })
 }
 
 // AddSendOnlyDomain is AddMailDomain for a domain whose mailboxes are elsewhere. A domain that is already here
 // becomes send-only and keeps its addresses, which can be prepared in this way before its MX record changes.
 func (s *Store) AddSendOnlyDomain(ctx context.Context, domain, key string) error {
-	return s.changeMail(ctx, func(t *tx) error { return t.putMailDomain(domain, key, true) })
+	return s.changeMail(ctx, func(t *tx) error { return t.putMailDomain(domain, key, true, true) })
 }
 
-func (t *tx) putMailDomain(domain, key string, sendOnly bool) error {
+// putMailDomain saves a domain. An existing one with copied DNS records gets generated ones if it moves, or with derive.
+func (t *tx) putMailDomain(domain, key string, sendOnly, derive bool) error {
 	// The mailboxes may be somebody else's from now on, so the logins of a deleted account must not return to them.
 	// Only a marker stays, for UnreturnedDomains.
 	const forfeit = `UPDATE OR REPLACE former_part SET source = 'forfeited', content = '[]' WHERE domain = ? AND source GLOB 'mail_*'`
 	if err := t.exec(forfeit, domain); err != nil {
 		return err
 	}
-	return t.exec(`INSERT INTO mail_domain (name, dkim, send_only) VALUES (?, ?, ?)
-		ON CONFLICT DO UPDATE SET dkim = iif(dkim = '', excluded.dkim, dkim), send_only = excluded.send_only`, domain, key, sendOnly)
+	return t.exec(`INSERT INTO mail_domain (name, dkim, send_only, derived) VALUES (?, ?, ?, 1)
+		ON CONFLICT DO UPDATE SET dkim = iif(dkim = '', excluded.dkim, dkim), send_only = excluded.send_only,
+		derived = derived OR ? OR send_only <> excluded.send_only`, domain, key, sendOnly, derive)
 }
 
 // DeleteMailDomain deletes a domain with its addresses. Repeating it is safe.

@@ -1,4 +1,4 @@
--- Schema 35, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 36, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -270,8 +270,16 @@ CREATE TABLE mail_domain (
     name TEXT PRIMARY KEY,
     dkim TEXT NOT NULL DEFAULT '',
     send_only INTEGER NOT NULL DEFAULT 0,
-    lists TEXT NOT NULL DEFAULT ''
+    lists TEXT NOT NULL DEFAULT '',
+    derived INTEGER DEFAULT 0
 ) STRICT;
+CREATE TRIGGER mail_domain_added AFTER INSERT ON mail_domain
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+CREATE TRIGGER mail_domain_changed AFTER UPDATE ON mail_domain
+WHEN old.dkim <> new.dkim OR old.send_only <> new.send_only OR old.derived IS NOT new.derived
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+CREATE TRIGGER mail_domain_deleted AFTER DELETE ON mail_domain
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
 
 CREATE TABLE mail_lost (
     id INTEGER PRIMARY KEY CHECK (id = 1),
@@ -288,6 +296,10 @@ CREATE TABLE mail_smart_host (
     id INTEGER PRIMARY KEY CHECK (id = 1),
     host TEXT NOT NULL
 ) STRICT;
+CREATE TRIGGER mail_smart_host_added AFTER INSERT ON mail_smart_host
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+CREATE TRIGGER mail_smart_host_deleted AFTER DELETE ON mail_smart_host
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
 
 CREATE TABLE node (
     id TEXT PRIMARY KEY,

@@ -214,6 +214,8 @@ type SiteChange struct {
 	ChangedAddresses []mail.Address
 	DeletedMail      []string // addresses and mail domains
 	DeletedZones     []string
+	KeptZones        []string // they outlive the sites that give up their names
+	NameServers      []string // dns.nameservers, whose zones outlive their accounts too
 }
 
 // ChangesMail reports whether the change has anything for the mail servers.

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"iwx/lib/dns"
+	"iwx/lib/mail"
+	"iwx/lib/sys/lists"
 )
 
 // Zones returns the zones that the administrator has changed or made, by name.
@@ -35,6 +37,57 @@ func (s *Store) PutZone(ctx context.Context, z *dns.Zone) error {
 }
 
 const putZone = `INSERT INTO zone (name, zone) VALUES (?1, ?2) ON CONFLICT DO UPDATE SET zone = ?2`
+
+// keepZone lets the zone ?1 outlive its site.
+const keepZone = `INSERT INTO zone VALUES (?1, json_object('name', ?1, 'alone', json('true'), 'kept', json('true')))
+	ON CONFLICT DO UPDATE SET zone = json_patch(zone, excluded.zone)`
+
+// rejoinZones undoes keepZone for names that a site has again, unless the zone is another account's.
+func (t *tx) rejoinZones(user string, names []string) error {
+	const kept = ` WHERE name IN (SELECT value FROM json_each(?2)) AND zone ->> 'kept'
+		AND NOT EXISTS (SELECT 1 FROM domain_owner o WHERE o.name = zone.name AND user <> ?1)`
+	return t.execAll([]string{
+		`DELETE FROM zone` + kept + ` AND zone ->> 'sets' IS NULL AND zone ->> 'shift' IS NULL`,
+		`UPDATE zone SET zone = json_remove(zone, '$.alone', '$.kept')` + kept,
+	}, user, jsonText{names})
+}
+
+// zoneDependents selects the mail domains and zones that lie in the zone ?1, or have a mail or name server there.
+const zoneDependents = `SELECT name FROM (SELECT name FROM mail_domain UNION SELECT name FROM zone) WHERE name GLOB '*.' || ?1
+	UNION SELECT name ` + serverRecords + ` AND instr(zone, ?1) AND ' ' || d.value GLOB '*[ .]' || ?1 || '.'`
+
+// serverRecords has a row for each MX and NS record, with its data in d.value.
+const serverRecords = `FROM zone, json_each(zone, '$.sets') s, json_each(s.value, '$.data') d
+	WHERE (instr(zone, '"MX"') OR instr(zone, '"NS"')) AND s.value ->> 'type' IN ('MX', 'NS')`
+
+// ServerNames returns the hosts that the administrator's MX and NS records name outside their own zones.
+func (s *Store) ServerNames(ctx context.Context) ([]string, error) {
+	data, err := getAll(ctx, s, column[string], `SELECT DISTINCT d.value `+serverRecords+` AND ' ' || d.value NOT GLOB '*[ .]' || name || '.'`)
+	return lists.Map(data, dns.Target), err
+}
+
+// CustomDomains returns the domains whose records may disagree with the cluster, since not all of them are generated.
+func (s *Store) CustomDomains(ctx context.Context) ([]string, error) {
+	return getAll(ctx, s, column[string], `SELECT name FROM zone UNION SELECT name FROM mail_domain WHERE send_only OR derived IS NOT 1`)
+}
+
+// ZoneMail is a mail domain without its lists. See dns.MailDomain for Copied.
+type ZoneMail struct {
+	mail.HostedDomain
+	Copied bool
+}
+
+// ZoneMailWhere returns the mail domains whose names want accepts, sorted.
+func (s *Store) ZoneMailWhere(ctx context.Context, want func(name string) bool) ([]ZoneMail, error) {
+	return get(ctx, s, func(t *tx) ([]ZoneMail, error) {
+		names, err := t.names(`mail_domain`)
+		if names = lists.Filter(names, want); len(names) == 0 {
+			return nil, err
+		}
+		return all(t, func(d *ZoneMail) []any { return []any{&d.Name, &d.SendOnly, &d.Key, &d.Copied} }, `SELECT name, send_only, dkim,
+			derived IS NOT 1 FROM mail_domain WHERE name IN (SELECT value FROM json_each(?)) ORDER BY name`, jsonText{names})
+	})
+}
 
 // DeleteZone deletes a zone that the administrator has changed or made. Repeating it changes
 // nothing.

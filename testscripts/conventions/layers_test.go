@@ -56,13 +56,13 @@ func layers() [][]string {
 		// the balancer's daemon, and its clients
 		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer"},
 		// setting up and inspecting a server, and making it the manager
-		{"lib/ops/node/adhoc", "lib/ops/setup/feature", "lib/ops/balancer/engines", "lib/ops/node/sshinstall", "lib/ops/node/maintenance", "lib/ops/setup", "lib/ops/status", "lib/ops/takeover"},
-		// the DNS records for mail
-		{"lib/ops/mail/maildns", "lib/ops/mail/mailcheck"},
+		{"lib/ops/node/adhoc", "lib/ops/setup/feature", "lib/ops/balancer/engines", "lib/ops/node/sshinstall", "lib/ops/node/maintenance", "lib/ops/setup", "lib/ops/dns", "lib/ops/status", "lib/ops/takeover"},
+		// checking mail
+		{"lib/ops/mail/mailcheck"},
 		// the archive of an account
 		{"lib/archive", "lib/archive/cpanel", "lib/archive/document", "lib/archive/reconcile"},
 		// changing the sites of a cluster
-		{"lib/ops/sites/render", "lib/ops/dns", "lib/ops/sites/disk", "lib/ops/sites/sitecheck", "lib/ops/sites/needs", "lib/ops/sites/ownership", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/cascade", "lib/ops/sites/appurl", "lib/ops/sites/lifecycle", "lib/ops/sites/templatecheck", "lib/ops/sites/vhostimport", "lib/ops/accounts", "lib/ops/backup", "lib/ops/migrate"},
+		{"lib/ops/sites/render", "lib/ops/sites/disk", "lib/ops/sites/sitecheck", "lib/ops/sites/needs", "lib/ops/sites/ownership", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/cascade", "lib/ops/sites/appurl", "lib/ops/sites/lifecycle", "lib/ops/sites/templatecheck", "lib/ops/sites/vhostimport", "lib/ops/accounts", "lib/ops/backup", "lib/ops/migrate"},
 		// the daemon
 		{"lib/queued"},
 		// password changes for webmail

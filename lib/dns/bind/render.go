@@ -24,8 +24,8 @@ key "{{.Name}}" {
 	secret "{{.Secret}}";
 };
 {{end -}}
-acl "{{.Nodes}}" { {{- range .Keys}} key "{{.Name}}";{{end}} };
-primaries "{{.Nodes}}" { {{- range .Secondaries}} {{.Addr}} key "{{.Key.Name}}";{{end}} };
+acl "{{.Nodes}}" { {{- range .Keys}} key "{{.Name}}";{{end}}{{range .Secondaries}}{{if not .Key.Name}} {{.Addr}};{{end}}{{end}} };
+primaries "{{.Nodes}}" { {{- range .Secondaries}} {{.Addr}}{{with .Key.Name}} key "{{.}}"{{end}};{{end}} };
 `
 
 // primaryConf renders the manager's configuration. It notifies nodes of changes at once (notify-delay is 5
@@ -60,7 +60,7 @@ func (s *Server) primaryConf(p *Primary) string {
 func (p *Primary) keys() []Key {
 	list := []Key{p.Key}
 	for _, n := range p.Secondaries {
-		if !slices.ContainsFunc(list, func(k Key) bool { return k.Name == n.Key.Name }) {
+		if n.Key.Name != "" && !slices.ContainsFunc(list, func(k Key) bool { return k.Name == n.Key.Name }) {
 			list = append(list, n.Key)
 		}
 	}

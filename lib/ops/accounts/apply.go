@@ -135,11 +135,12 @@ func (x *Executor) planDocument(a *plan.Account, c *Catalog, d *document.Documen
 	return a.At("", err)
 }
 
-// keepMailRecords adds the record sets to r.Want that its mail domains need. iwx has added them, so a file need not.
+// keepMailRecords adds the record sets to r.Want that its mail domains need. They may be copies that iwx once made.
 func (x *Executor) keepMailRecords(r *reconcile.Request) error {
 	r.Want = r.Want.Copy()
 	present := &archive.Account{Zones: r.Have.Zones, MailDomains: r.Want.MailDomains}
-	return EachMailRecord(x.ctx, x.Server, present, func(zone *dns.Zone, key dns.Key, _ string) {
+	return EachMailSet(x.ctx, x.Server, present, func(zone *dns.Zone, generated dns.Set) {
+		key := generated.Key()
 		if zoneNamed(r.Want.Zones, zone.Name) == nil {
 			r.Want.Zones = append(r.Want.Zones, dns.Zone{Name: zone.Name, Imported: zone.Imported})
 		}

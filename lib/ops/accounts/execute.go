@@ -5,7 +5,6 @@ import (
 
 	"iwx/lib/archive/reconcile"
 	"iwx/lib/local"
-	"iwx/lib/ops/mail/maildns"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/lifecycle"
 	"iwx/lib/ops/sites/plan"
@@ -41,7 +40,6 @@ type Executor struct {
 
 	ctx      context.Context
 	accounts []*plan.Account
-	mailDNS  *maildns.Cluster
 }
 
 // Begin locks the sites, unless this is a dry run. Read the accounts afterwards.

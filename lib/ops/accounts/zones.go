@@ -14,20 +14,19 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail"
 	dnsops "iwx/lib/ops/dns"
-	"iwx/lib/ops/mail/maildns"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
 
-// addZones puts the steps for an account's zones into the change, with the records that its new mail domains need.
+// addZones puts the steps for an account's zones into the change, and adapts its own records to its new mail domains.
 func (x *Executor) addZones(a *plan.Account) error {
 	ch, created := x.Sites.Change, a.Names(reconcile.Create, reconcile.MailDomain)
 	mailDomains := lists.Filter(ch.MailDomains, func(d mail.HostedDomain) bool { return slices.Contains(created, d.Name) })
 	zones := lists.Filter(a.After.Zones, func(z dns.Zone) bool { return !reflect.DeepEqual(zoneNamed(a.Have.Zones, z.Name), &z) })
 	deleted, names := a.Names(reconcile.Delete, reconcile.Zone), a.After.SiteNames()
 	if ending := lists.Filter(deleted, func(name string) bool { return !slices.Contains(names, name) }); ending != nil {
-		if err := dnsops.CheckDispensable(x.ctx, x.Server, ending...); err != nil {
+		if err := dnsops.CheckDeletable(x.ctx, x.Server, ending...); err != nil {
 			return err
 		}
 	}
@@ -69,11 +68,24 @@ func (x *Executor) addZones(a *plan.Account) error {
 	if err != nil {
 		return err
 	}
+	if len(mailDomains) > 0 {
+		if err := around.Cluster.AddSenders(x.ctx, x.Server, around.Defaults); err != nil {
+			return err
+		}
+	}
+	index := dns.IndexOf(list)
 	for _, d := range mailDomains {
-		if zone := maildns.ZoneOf(list, d.Name); zone == nil {
+		if zone := index.Of(d.Name); zone == nil {
 			needsRecords(a, d)
-		} else if changed[zone.Name], err = true, x.addMailRecords(a, around.Defaults, zone, d); err != nil {
-			return fault.Errorf("zone %s: %w", zone.Name, err)
+		} else if adaptToMail(a, around.Defaults, zone, desired.MailDomain(d)) {
+			changed[zone.Name] = true
+		}
+	}
+	for _, d := range mailDomains {
+		if zone := index.Of(d.Name); zone != nil && !d.SendOnly && a.Op != reconcile.Restore {
+			for _, f := range lists.Filter(index.Review(zone, around.Defaults), func(f dns.Finding) bool { return f.Domain == d.Name && f.Kind != dns.Pinned }) {
+				ch.Warnings = append(ch.Warnings, f.Detail+"; see iwx-dns check "+zone.Name)
+			}
 		}
 	}
 	for _, zone := range lists.Filter(list, func(z dns.Zone) bool { return changed[z.Name] }) {
@@ -105,8 +117,9 @@ func needsRecords(a *plan.Account, d mail.HostedDomain) {
 	a.After.Skip("the mail of %s needs records at its DNS provider; to print them: %s %[1]s", d.Name, command)
 }
 
-// EachMailRecord calls use for each record that this cluster generates for an account's mail domains in its zones.
-func EachMailRecord(ctx context.Context, server *local.Server, a *archive.Account, use func(zone *dns.Zone, key dns.Key, data string)) error {
+// EachMailSet calls use for each record set that this cluster generates for an account's mail domains in its zones.
+// Zones from version 0.1 have copies of these.
+func EachMailSet(ctx context.Context, server *local.Server, a *archive.Account, use func(*dns.Zone, dns.Set)) error {
 	if len(a.Zones) == 0 || len(a.MailDomains) == 0 {
 		return nil
 	}
@@ -114,26 +127,12 @@ func EachMailRecord(ctx context.Context, server *local.Server, a *archive.Accoun
 	if err != nil {
 		return err
 	}
-	own, err := maildns.Read(ctx, server, around.Defaults)
-	if err != nil {
-		return err
-	}
+	index := dns.IndexOf(a.Zones)
 	for _, d := range a.MailDomains {
-		zone := maildns.ZoneOf(a.Zones, d.Name)
-		if zone == nil || d.Key == "" {
-			continue
-		}
-		list, err := own.Records(mail.HostedDomain(d))
-		if err != nil {
-			return err
-		}
-		for _, r := range list {
-			r = r.In(zone.Name, d.Name)
-			data, err := dns.ParseData(zone.Name, r.Kind, r.Words())
-			if err != nil {
-				return err
+		if zone := index.Of(d.Name); zone != nil && d.Key != "" {
+			for _, set := range zone.MailRecords(around.Defaults, desired.MailDomain(mail.HostedDomain(d))) {
+				use(zone, set)
 			}
-			use(zone, dns.Key{Name: r.Name, Type: r.Kind}, data)
 		}
 	}
 	return nil
@@ -143,69 +142,21 @@ func setOf(zone *dns.Zone, key dns.Key) *dns.Set {
 	return lists.Find(zone.Sets, func(s dns.Set) bool { return s.Key() == key })
 }
 
-// RemoveRecord removes one of the administrator's records, and its set if that is empty then.
-func RemoveRecord(zone *dns.Zone, key dns.Key, data string) {
-	i := slices.IndexFunc(zone.Sets, func(s dns.Set) bool { return s.Key() == key && slices.Contains(s.Data, data) })
-	if i < 0 {
-		return
-	}
-	if zone.Sets[i].Data = slices.DeleteFunc(zone.Sets[i].Data, func(is string) bool { return is == data }); len(zone.Sets[i].Data) == 0 {
-		zone.Sets = slices.Delete(zone.Sets, i, i+1)
-	}
-}
-
-// addMailRecords adds what a zone lacks for the mail of a domain, and lets its SPF record allow this cluster.
-func (x *Executor) addMailRecords(a *plan.Account, defaults *dns.Defaults, zone *dns.Zone, d mail.HostedDomain) (err error) {
-	if x.mailDNS == nil {
-		if x.mailDNS, err = maildns.Read(x.ctx, x.Server, defaults); err != nil {
-			return err
+// adaptToMail adds a new mail domain to a zone, and reports whether that changes the administrator's records: an SPF
+// record has to allow this cluster, and a DKIM record for another key has to go. A set that the administrator's file
+// defines stays as it is, or the next run would change it back.
+func adaptToMail(a *plan.Account, cluster *dns.Defaults, zone *dns.Zone, d dns.MailDomain) (changed bool) {
+	zone.Mail = append(zone.Mail, d)
+	texts := func(name string) []string {
+		key := dns.Key{Name: zone.Relative(name), Type: "TXT"}
+		if set := setOf(zone, key); set != nil && (a.Defines == nil || !a.Defines(zone.Name, key)) {
+			return set.Data
 		}
-	}
-	lacks, err := x.mailDNS.Compare(zone, d)
-	if err != nil {
-		return err
-	}
-	lacksKey := slices.ContainsFunc(slices.Concat(lacks.Add, lacks.Replace), func(r maildns.Record) bool { return strings.Contains(r.Name, "._domainkey") })
-	if a.Op == reconcile.Restore && !lacksKey { // The zone is still set up for this mail, the way its owner wants it.
 		return nil
 	}
-	// A set that the administrator's file defines stays as it is, or the next run would change it back.
-	defined := func(r maildns.Record) bool {
-		return a.Defines != nil && a.Defines(zone.Name, dns.Key{Name: r.Name, Type: r.Kind})
+	if name := d.Selector + "._domainkey." + d.Name; len(texts(name)) > 0 && dns.Unquote(texts(name)[0]) != d.DKIM {
+		zone.Reset(zone.Relative(name), "TXT")
+		changed = true
 	}
-	zone.Sets = lists.Map(zone.Sets, func(s dns.Set) dns.Set { s.Data = slices.Clone(s.Data); return s })
-	if mx := lacks.MX; mx != nil {
-		x.Sites.Change.Warnings = append(x.Sites.Change.Warnings, "the MX record of "+d.Name+" points to "+strings.Join(lacks.ForeignMX, ", ")+
-			"; to receive its mail directly: iwx-dns edit "+zone.Name+" "+mx.Name+" MX "+mx.Data)
-	}
-	if spf := lacks.SPF; spf != nil {
-		old, err := dns.ParseData(zone.Name, spf.Kind, spf.Words())
-		if err != nil {
-			return err
-		}
-		if !defined(*spf) {
-			RemoveRecord(zone, dns.Key{Name: spf.Name, Type: spf.Kind}, old)
-		}
-		version, rest, _ := strings.Cut(spf.Data, " ")
-		spf.Data = version + x.mailDNS.SPFTerms() + " " + rest
-		lacks.Add = append(lacks.Add, *spf)
-	}
-	for i, record := range slices.Concat(lacks.Add, lacks.Replace) {
-		key := dns.Key{Name: record.Name, Type: record.Kind}
-		data, err := dns.ParseData(zone.Name, record.Kind, record.Words())
-		if err != nil {
-			return err
-		}
-		if defined(record) {
-			err = fault.Errorf("%s defines that set; put this into it: %s", a.Source, data)
-		} else if i >= len(lacks.Add) {
-			_, err = zone.Edit(defaults, key, data, nil)
-		} else {
-			_, err = zone.Add(defaults, key, data, nil)
-		}
-		if err != nil { // the account has a CNAME record there, say
-			a.After.Skip("the %s record %s in zone %s, which mail needs, cannot be added: %s", record.Kind, record.Name, zone.Name, fault.Message(err))
-		}
-	}
-	return nil
+	return a.Op != reconcile.Restore && texts(d.Name) != nil && zone.AllowCluster(cluster, d.Name, nil) || changed
 }

@@ -4,6 +4,7 @@ package dns
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -55,7 +56,7 @@ func withoutList(ctx context.Context, server *local.Server) (z *Zones, err error
 	if z.Cluster, err = desired.Load(ctx, server); err != nil {
 		return nil, err
 	}
-	z.Defaults, err = z.Cluster.ZoneDefaults(server)
+	z.Defaults, err = z.Cluster.ZoneDefaults(ctx, server)
 	return z, err
 }
 
@@ -113,6 +114,23 @@ func (z *Zones) Named(ctx context.Context, name string) (*dns.Zone, error) {
 		}
 	}
 	return nil, fault.Hint(err, "list the zones: iwx-dns list; a zone is created along with its site, or with iwx-dns import")
+}
+
+// Serves reports whether BIND serves the zones here.
+func Serves(server *local.Server) bool {
+	return server.Config.DNS.Provider != "none" && bind.Find(server.Root, nil) != nil
+}
+
+// Addresses returns a phrase with the addresses of the generated records, or "" if it finds no zones served here.
+func Addresses(ctx context.Context, server *local.Server) string {
+	if !Serves(server) {
+		return ""
+	}
+	z, err := withoutList(ctx, server)
+	if err != nil || z.Cluster.DNS == nil {
+		return ""
+	}
+	return "sites to " + lists.Join(z.Defaults.Web, " ", netip.Addr.String) + " and mail to " + lists.Join(z.Defaults.Mail, " ", netip.Addr.String)
 }
 
 // BIND returns the BIND that serves the zones here; nil if none does.

@@ -8,8 +8,6 @@ import (
 
 	"iwx/lib/dns"
 	"iwx/lib/dns/lookup"
-	"iwx/lib/mail"
-	"iwx/lib/ops/mail/maildns"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
@@ -40,11 +38,7 @@ func (z *Zones) elsewhere(zone *dns.Zone, names map[string]bool) (warnings []str
 
 // PointSites changes a zone so that names of sites lead to the cluster: those given, which are relative to the zone, or
 // else all. It returns the records that it has removed, and does not save the zone.
-func (z *Zones) PointSites(ctx context.Context, zone *dns.Zone, names []string) (removed []string, err error) {
-	directory, err := z.Store.MailAsEntered(ctx)
-	if err != nil {
-		return nil, err
-	}
+func (z *Zones) PointSites(zone *dns.Zone, names []string) (removed []string, err error) {
 	for _, name := range names {
 		if !slices.Contains(zone.SiteNames(), name) {
 			return nil, fault.Hint(fault.New(fault.Failed, "no site has the name %s", absolute(name, zone)), "iwx-site edit DOMAIN --alias %s", absolute(name, zone))
@@ -59,59 +53,12 @@ func (z *Zones) PointSites(ctx context.Context, zone *dns.Zone, names []string) 
 		if records == nil || names != nil && !slices.Contains(names, name) {
 			continue
 		}
-		if zone.IsMailHost(sets, name) && !slices.Contains(directory.Domains, zone.Name) {
+		if zone.IsMailHost(sets, name) && !hostsMail(zone) {
 			return nil, fault.Hint(fault.New(fault.Failed, "an MX record leads to %s, so mail would come here too, where it has no mailboxes", absolute(name, zone)),
 				"give the mail server a name of its own: iwx-dns add %[1]s mx A ADDRESS; iwx-dns edit %[1]s @ MX 10 mx\nor host the mail here: iwx-mail domain add %[1]s", zone.Name)
 		}
 		zone.Reset(name, "A", "AAAA", "CNAME", "HTTPS")
 		removed = append(removed, records...)
-	}
-	return removed, nil
-}
-
-// PointMail is PointSites for the MX records and mail hosts of the mail domains in a zone.
-func (z *Zones) PointMail(ctx context.Context, zone *dns.Zone) (removed []string, err error) {
-	directory, err := z.Store.MailAsEntered(ctx)
-	if err != nil {
-		return nil, err
-	}
-	domains := lists.Filter(directory.Domains, func(domain string) bool { return maildns.ZoneOf(z.List, domain) == zone })
-	if domains == nil {
-		return nil, fault.Hint(fault.New(fault.Failed, "the cluster hosts no mail in zone %s", zone.Name), "iwx-mail domain add %s", zone.Name)
-	}
-	own, err := maildns.Read(ctx, z.Server, z.Defaults)
-	if err != nil {
-		return nil, err
-	}
-	for _, domain := range domains {
-		hosted := mail.HostedDomain{Name: domain, Key: directory.Keys[domain]}
-		lacks, err := own.Compare(zone, hosted)
-		if err != nil {
-			return nil, err
-		}
-		if lacks.MX != nil {
-			zone.Reset(lacks.MX.Name, "MX")
-			removed = append(removed, domain+" MX "+strings.Join(lacks.ForeignMX, ", "))
-		}
-		if lacks.ForeignHost != nil {
-			zone.Reset(maildns.Record{Name: "mail"}.In(zone.Name, domain).Name, "A", "AAAA", "CNAME")
-			removed = append(removed, lacks.ForeignHost...)
-		}
-		if lacks, err = own.Compare(zone, hosted); err != nil {
-			return nil, err
-		}
-		if lacks.SPF != nil {
-			z.Warnf("the SPF record of %s may not allow this cluster: add%s to it", domain, own.SPFTerms())
-		}
-		for _, r := range lacks.Add {
-			data, err := dns.ParseData(zone.Name, r.Kind, r.Words())
-			if err == nil {
-				_, err = zone.Add(z.Defaults, dns.Key{Name: r.Name, Type: r.Kind}, data, nil)
-			}
-			if err != nil {
-				return nil, err
-			}
-		}
 	}
 	return removed, nil
 }
@@ -129,26 +76,25 @@ func StillAt(zone *dns.Zone, removed []string) (names []string) {
 
 // SettleMX deals with the generated MX record of a site's zone, after the record r was added. If that names an outside
 // server as the main one, and no mail is hosted here, the generated record goes: senders would still try the cluster.
-func (z *Zones) SettleMX(ctx context.Context, zone *dns.Zone, r dns.Record) error {
-	const ownPreference = 10
-	own, preference := fmt.Sprintf("%d %s.", ownPreference, mail.Host(zone.Name)), 0
-	set := lists.Find(zone.Sets, func(s dns.Set) bool { return s.Key() == r.Key })
-	if r.Key != (dns.Key{Name: dns.Apex, Type: "MX"}) || zone.Imported || strings.HasSuffix(r.Data, "."+zone.Name+".") || !slices.Contains(set.Data, own) {
+func (z *Zones) SettleMX(zone *dns.Zone, r dns.Record) error {
+	own := dns.MailDomain{Name: zone.Name}.MX()
+	if r.Key != (dns.Key{Name: dns.Apex, Type: "MX"}) || zone.Imported || dns.Within(dns.Target(r.Data), zone.Name) || hostsMail(zone) {
 		return nil
 	}
-	directory, err := z.Store.MailAsEntered(ctx)
-	if err != nil {
-		return err
-	}
-	_, _ = fmt.Sscan(r.Data, &preference) // The data were parsed before.
-	switch isMain, hosted := preference <= ownPreference, slices.Contains(directory.Domains, zone.Name); {
-	case isMain && !hosted:
-		z.Notef("removed the generated record MX %s, since the cluster hosts no mail for %s", own, zone.Name)
+	sets, err := zone.Compose(z.Defaults)
+	switch {
+	case !slices.Contains(zone.Lines(sets), zone.Name+" MX "+own):
+	case dns.Preference(r.Data) <= dns.Preference(own):
 		_, err = zone.Delete(z.Defaults, r.Key, own)
-	case isMain || !hosted:
+	default:
 		z.Warnf("mail for %s also still comes to the cluster; to stop that: iwx-dns delete %[1]s @ MX %s", zone.Name, own)
 	}
 	return err
+}
+
+func hostsMail(zone *dns.Zone) bool {
+	d := zone.MailDomain(zone.Name)
+	return d != nil && !d.SendOnly
 }
 
 // IsDelegated reports whether the public DNS leads to the cluster for a zone.
@@ -163,22 +109,22 @@ func (z *Zones) IsDelegated(ctx context.Context, resolver *lookup.Resolver, zone
 	}), err
 }
 
-// Public returns a zone that is delegated to the cluster, preferably the hoster's own, or "" if it finds none.
+// Public returns one of the hoster's zones that is delegated to the cluster, or "" if it finds none. Those are the zones
+// of the name servers and those of no account: a customer's may be deleted at any time.
 func (z *Zones) Public(ctx context.Context, resolver *lookup.Resolver) string {
-	if z.Cluster.DNS == nil {
+	owners, err := z.Store.Owners(ctx)
+	if err != nil || z.Cluster.DNS == nil {
 		return ""
 	}
 	var candidates []*dns.Zone
 	for _, name := range z.Config.DNS.Names() {
-		if zone := maildns.ZoneOf(z.List, name); zone != nil {
+		if zone := dns.IndexOf(z.List).Of(name); zone != nil {
 			candidates = append(candidates, zone)
 		}
 	}
-	for _, imported := range []bool{true, false} {
-		for i := range z.List {
-			if z.List[i].Imported == imported {
-				candidates = append(candidates, &z.List[i])
-			}
+	for i, zone := range z.List {
+		if owners.Of(zone.Name).User == "" {
+			candidates = append(candidates, &z.List[i])
 		}
 	}
 	const most = 30

@@ -200,22 +200,6 @@ func CheckDispensable(ctx context.Context, server *local.Server, zones ...string
 	return err
 }
 
-// CheckLeaving is CheckDispensable for the zones that end when sites give up names. kept are the zones that the same
-// change stores.
-func CheckLeaving(ctx context.Context, server *local.Server, names []string, kept []dns.Zone) error {
-	if len(names) == 0 {
-		return nil
-	}
-	stored, err := server.Store.ZonesWhere(ctx, func(name string) bool { return slices.Contains(names, name) })
-	if err != nil {
-		return err
-	}
-	stored = append(stored, kept...)
-	return CheckDispensable(ctx, server, slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		return slices.ContainsFunc(stored, func(z dns.Zone) bool { return z.Name == name && z.Imported })
-	})...)
-}
-
 // maxCached is the longest time for which resolvers keep a record.
 const maxCached = 7 * 24 * time.Hour
 

@@ -17,6 +17,7 @@ import (
 	"iwx/lib/archive"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/database"
+	"iwx/lib/dns"
 	"iwx/lib/inventory"
 	"iwx/lib/local"
 	"iwx/lib/ops/accounts"
@@ -131,7 +132,7 @@ func (e *Export) describeDomains() error {
 			e.Skip("the archive lacks %s, which belongs to the whole account; to include it: iwx-site export --user %s", held, e.User)
 		}
 	}
-	return cmp.Or(err, keysErr, accounts.EachMailRecord(e.ctx, e.server, e.Account, accounts.RemoveRecord))
+	return cmp.Or(err, keysErr, accounts.EachMailSet(e.ctx, e.server, e.Account, (*dns.Zone).DropCopies))
 }
 
 // keepOnly leaves out what belongs to the other sites of the user of s. Whatever s may need stays in, and is named.

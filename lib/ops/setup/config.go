@@ -50,6 +50,9 @@ func (here *Host) Configure(changes []Change, dryRun bool) (err error) {
 		return err
 	}
 	keys := lists.Map(changes, func(c Change) string { return c.Key })
+	if err := here.Config.DNS.CheckTransfers(); err != nil {
+		here.Warnf("%s", err)
+	}
 	if dryRun {
 		here.Notef("%s can be set; nothing was changed", strings.Join(keys, ", "))
 		return nil

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"iwx/lib/desired"
+	"iwx/lib/dns"
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
 	dnsops "iwx/lib/ops/dns"
@@ -33,6 +34,7 @@ type Change struct {
 
 	NewDatabases []*site.Database // Commit finds them
 	databases    databaseChange
+	zoneNotes    []string
 }
 
 // Content fills the sites of a change before they are served. If the change fails, new homes and databases are
@@ -87,6 +89,9 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	e.Poke()
 	if ch.databases.server != nil || ch.Content != nil || len(before) < len(ch.Specs) {
 		e.updatePauses(ctx, ch.Specs)
+	}
+	for _, note := range ch.zoneNotes {
+		e.Notef("%s", note)
 	}
 	for _, warning := range slices.Concat(ch.Warnings, warnings, sessionWarnings) {
 		e.Warnf("%s", warning)
@@ -174,8 +179,20 @@ func (e *Editor) checkZones(ctx context.Context, ch *Change, before map[string]*
 		}
 	}
 	staying := lists.Set(names)
-	if err := dnsops.CheckLeaving(ctx, e.Server, lists.Filter(former, func(name string) bool { return !staying[name] }), ch.Zones); err != nil {
+	leaving := lists.Filter(former, func(name string) bool { return !staying[name] })
+	if ch.zoneNotes, err = dnsops.Release(ctx, e.Server, leaving, &ch.SiteChange); err != nil {
 		return false, nil, err
+	}
+	adopted, err := e.Store.AdoptedZones(ctx)
+	if err != nil {
+		return false, nil, err
+	}
+	known := lists.Set(former)
+	added := lists.Filter(names, func(name string) bool {
+		return !known[name] && !slices.ContainsFunc(adopted, func(zone string) bool { return dns.Within(name, zone) })
+	})
+	if added != nil && dnsops.Serves(e.Server) {
+		ch.zoneNotes = append(ch.zoneNotes, "added "+human.JoinAtMost(added, 5)+" to the cluster's DNS")
 	}
 	return dnsops.CheckNames(ctx, e.Server, names, former)
 }

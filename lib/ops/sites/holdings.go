@@ -19,6 +19,7 @@ import (
 
 // Save writes a change to the state, and reports what that has done to the holdings of its accounts.
 func (e *Editor) Save(ctx context.Context, ch *state.SiteChange) (queue.OpID, error) {
+	ch.NameServers = e.Config.DNS.Names()
 	op, err := e.Store.ChangeSites(ctx, ch)
 	if err != nil {
 		return op, err

@@ -192,6 +192,7 @@ func (r *inspection) collect() error {
 	}
 	r.reportManager()
 	r.reportDatabases()
+	r.reportZones()
 	r.Own = append(r.Own, maintenance.Conditions(r.ctx, r.Server, rows)...)
 	if err := cmp.Or(r.reportCron(), r.reportNetwork()); err != nil {
 		return err

@@ -7,6 +7,7 @@
 package conf
 
 import (
+	"errors"
 	"net"
 	"net/netip"
 	"path"
@@ -189,6 +190,16 @@ type DNS struct {
 
 	Secondaries []string `toml:"secondaries" rule:"address" doc:"Addresses of secondary name servers outside the cluster. They are notified of changes, and may transfer the zones with transfer_key."`
 	TransferKey string   `toml:"transfer_key" default:"" rule:"path" doc:"File with the TSIG key for those servers, as tsig-keygen(8) prints it."`
+
+	UnsignedTransfers bool `toml:"unsigned_transfers" default:"false" doc:"Let those servers transfer the zones by their addresses alone, for providers that do not support TSIG."`
+}
+
+// CheckTransfers fails if the secondaries have no way to get the zones.
+func (d DNS) CheckTransfers() error {
+	if len(d.Secondaries) > 0 && d.TransferKey == "" && !d.UnsignedTransfers {
+		return errors.New("cannot send zones to dns.secondaries: dns.transfer_key is not set; without TSIG, set dns.unsigned_transfers")
+	}
+	return nil
 }
 
 // Mail is the [mail] table.

@@ -13,6 +13,8 @@ func Tool() cli.Tool {
 	examples := dnsverbs.Examples()
 	examples["point"] = `iwx-dns point example.org
 		iwx-dns point example.org --mail`
+	examples["reset"] = `iwx-dns reset example.org www A`
+	examples["check"] = `iwx-dns check`
 	examples["sign"] = `iwx-dns sign example.org`
 	examples["provider set"] = `iwx-dns provider set cloudflare example.org example.net
 		iwx-dns provider set /root/dns-hook example.com --credentials /root/dns.env`
@@ -27,6 +29,8 @@ func Tool() cli.Tool {
 
 type grammar struct {
 	dnsverbs.Verbs
+	Reset    resetVerb  `cmd:"" help:"Replace your records of a name and type with the generated ones."`
+	Check    checkVerb  `cmd:"" journal:"no" help:"Find records that disagree with the cluster, and stale secondaries."`
 	Point    pointVerb  `cmd:"" help:"Point the names of sites, or the mail, to the cluster instead of the former host."`
 	Sign     signVerb   `cmd:"" help:"Turn on DNSSEC, and print the DS record for the registrar."`
 	Unsign   unsignVerb `cmd:"" help:"Turn off DNSSEC."`

@@ -32,11 +32,14 @@ func (v *pointVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	var removed []string
 	if v.Mail {
-		removed, err = z.PointMail(c, zone)
+		removed, err = z.PointMail(zone)
 	} else if len(zone.SiteNames()) == 0 {
 		err = fault.Hint(fault.New(fault.Failed, "no site has a name in zone %s", zone.Name), "iwx-site add %s", zone.Name)
 	} else {
-		removed, err = z.PointSites(c, zone, v.Names)
+		removed, err = z.PointSites(zone, v.Names)
+	}
+	if err == nil && removed != nil && !v.DryRun && v.Mail {
+		err = z.GenerateMail(c, zone)
 	}
 	done := "would replace"
 	if err == nil && removed != nil && !v.DryRun {
@@ -53,6 +56,9 @@ func (v *pointVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	if removed == nil {
 		c.Notef("zone %s already points here; nothing changed", zone.Name)
+	}
+	if v.Mail && !v.DryRun {
+		return dnsops.Warn(c, server, zone.Name)
 	}
 	return nil
 }

@@ -98,7 +98,7 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 		{Name: "type", Value: func(r record) any { return r.Type }},
 		{Name: "ttl", Head: "TTL", Value: func(r record) any { return int(r.TTL) }},
 		{Name: "data", Value: func(r record) any { return r.data }, Truncate: true},
-		{Name: "own", Value: func(r record) any { return r.Custom }},
+		{Name: "own", Value: func(r record) any { return r.Custom && (len(r.Data) == 1 || zone.Owns(r.Key(), r.data)) }},
 	}}.Write(c, v.Output, list)
 }
 

@@ -11,6 +11,7 @@ import (
 	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // recordFlags name records of a zone.
@@ -138,7 +139,7 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 			return err
 		}
 		if differs && done == "added" {
-			if err := z.SettleMX(c, zone, r); err != nil {
+			if err := z.SettleMX(zone, r); err != nil {
 				return err
 			}
 		}
@@ -157,7 +158,11 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 	for _, r := range changed {
 		c.Notef("%s %s", done, phrase(r, zone.Name))
 	}
-	return warnOfMistakes(c, z, zone, before)
+	removed := z.Report(zone, before, lists.Map(changed, func(r dns.Record) string { return phrase(r, zone.Name) })...)
+	if done == "added" && slices.ContainsFunc(removed, func(line string) bool { return strings.Contains(line, ` TXT "v=spf1`) }) {
+		c.Warnf("a name can have only one SPF record, so yours replaces the generated one")
+	}
+	return warnOfMistakes(c, z, zone, before, changed[0])
 }
 
 type deleteVerb struct {
@@ -185,7 +190,7 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 			return nil
 		}
 		if zone.Imported && !zone.IsSite {
-			if err := dnsops.CheckDispensable(c, server, zone.Name); err != nil {
+			if err := dnsops.CheckDeletable(c, server, zone.Name); err != nil {
 				return err
 			}
 		}
@@ -199,6 +204,9 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 			return err
 		}
 		c.Notef("%s %s", done, what)
+		if lines := zone.Lines(zone.Sets); lines != nil {
+			c.Notef("removed %s", human.JoinAtMost(lines, 20))
+		}
 		return nil
 	}
 	var r dns.Record
@@ -224,22 +232,26 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	c.Notef("deleted %s of %s", human.Count(n, "record", "records"), phrase(r, zone.Name))
+	z.Report(zone, before, phrase(r, zone.Name))
 	isAddress := func(s dns.Set) bool { return s.Name == r.Name && (s.Type == "A" || s.Type == "AAAA") && !s.Custom }
 	if after, _ := zone.Compose(z.Defaults); slices.ContainsFunc(after, isAddress) && !slices.ContainsFunc(before, isAddress) {
 		c.Notef("%s belongs to a site, so it now points to the cluster", phrase(dns.Record{Key: dns.Key{Name: r.Name}}, zone.Name))
 	}
-	return warnOfMistakes(c, z, zone, before)
+	return warnOfMistakes(c, z, zone, before, r)
 }
 
 // warnOfMistakes warns of records that are valid, but probably a mistake. before has the zone's sets before
 // the change, so that only new mistakes are reported.
-func warnOfMistakes(c *cli.Context, z *dnsops.Zones, zone *dns.Zone, before []dns.Set) error {
+func warnOfMistakes(c *cli.Context, z *dnsops.Zones, zone *dns.Zone, before []dns.Set, changed dns.Record) error {
 	warnings, err := zone.Warnings(z.Defaults, before)
 	for _, warning := range warnings {
 		c.Warnf("%s", warning)
 	}
 	if len(warnings) > 0 {
 		c.Notef("hint: iwx-dns list %s", zone.Name)
+	}
+	if err == nil && (changed.Type == "MX" || changed.Type == "NS" || dns.IsSPF(changed.Data)) {
+		err = dnsops.Warn(c, z.Server, phrase(dns.Record{Key: dns.Key{Name: changed.Name}}, zone.Name))
 	}
 	return err
 }

@@ -6,6 +6,7 @@
 package lbtool
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer/client"
+	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/sys/lists"
 	"iwx/lib/tool/view"
 )
@@ -94,6 +96,16 @@ func (*grammar) ProvideBalancing(c *cli.Context) (*balancing, error) { return op
 
 // balancing adds to client.Balancing what only the verbs of iwx-lb do.
 type balancing struct{ *client.Balancing }
+
+// Change changes the settings, and says so if that moves the addresses in the zones.
+func (b *balancing) Change(ctx context.Context, change func(*lb.Setup) error) error {
+	before := dnsops.Addresses(ctx, b.Server)
+	err := b.Balancing.Change(ctx, change)
+	if after := dnsops.Addresses(ctx, b.Server); after != before && after != "" {
+		b.Notef("the zones now point %s; to find records that do not follow: iwx-dns check", after)
+	}
+	return err
+}
 
 // open opens this server, which has to be the manager.
 func open(c *cli.Context) (*balancing, error) {

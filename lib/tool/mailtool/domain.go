@@ -9,8 +9,10 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/desired"
+	"iwx/lib/dns"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
+	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/mail/mailcheck"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
@@ -25,8 +27,10 @@ type domainVerbs struct {
 
 type domainAddVerb struct {
 	cli.Yes
-	SendOnly bool   `help:"Only sign the domain's mail; its mailboxes are hosted elsewhere."`
-	Domain   string `arg:"" help:"The domain, such as example.org."`
+	SendOnly bool     `help:"Only sign the domain's mail; its mailboxes are hosted elsewhere."`
+	MX       []string `name:"mx" placeholder:"HOST" help:"Replace the MX records with this provider or filter, as HOST or 'PREFERENCE HOST' (repeatable)."`
+	LocalMX  bool     `name:"local-mx" help:"Replace the MX records with the cluster's."`
+	Domain   string   `arg:"" help:"The domain, such as example.org."`
 }
 
 // Run adds a domain, or switches it between send-only and mailboxes. It creates its DKIM key, updates the mail server,
@@ -37,13 +41,18 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
+	route, err := v.route(domain)
+	if err != nil {
+		return err
+	}
+	change, err := dnsops.BeginMail(c, m.Server, domain, route)
+	if err != nil {
+		return err
+	}
 	known, wasSendOnly := m.hasDomain(domain), slices.Contains(m.directory.SendOnly, domain)
 	switch {
 	case known && wasSendOnly == v.SendOnly:
 		c.Notef("%s is already a mail domain", domain)
-		if m.directory.Keys[domain] != "" { // otherwise it gets its DKIM key below
-			return m.addRecords(c, domain, v.SendOnly)
-		}
 	case known && v.SendOnly:
 		if err := c.Confirm(v.Yes.Yes, "stop accepting mail for %s, and deliver it according to its MX record?", domain); err != nil {
 			return err
@@ -77,13 +86,12 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 		}
 		return err
 	}
-	m.directory.Keys[domain] = cmp.Or(m.directory.Keys[domain], key)
 	if !mailserver.SignerInstalled() {
 		c.Warnf("%s", mailcheck.NoFilter)
 		c.Hint(mailserver.InstallHint)
 	}
 	m.WarnIfDown("the nodes get the change when it runs")
-	return m.addRecords(c, domain, v.SendOnly)
+	return m.publishRecords(c, change, mail.HostedDomain{Name: domain, SendOnly: v.SendOnly, Key: cmp.Or(m.directory.Keys[domain], key)}, route.MX)
 }
 
 type domainListVerb struct {
@@ -146,6 +154,10 @@ func (v *domainDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err := c.Confirm(v.Yes.Yes, "delete %s with %s, and keep the mail?", domain, human.Count(addresses, "address", "addresses")); err != nil {
 		return err
 	}
+	change, err := dnsops.BeginMail(c, m.Server, domain, dnsops.MailRoute{})
+	if err != nil {
+		return err
+	}
 	if err := m.Store.DeleteMailDomain(c, domain); err != nil {
 		return err
 	}
@@ -159,7 +171,11 @@ func (v *domainDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	if _, err := os.Stat(mailboxes); err == nil {
 		c.Notef("its mail is still in %s", mailboxes)
 	}
-	c.Notef("its mail records are still in DNS")
+	if change.Zone == nil || slices.ContainsFunc(change.Zone.Mail, func(d dns.MailDomain) bool { return d.Name == domain && d.Copied }) {
+		c.Notef("its mail records are still in DNS")
+	} else if err := change.Finish(c); err != nil {
+		return err
+	}
 	if m.Config.Backup.Repository != "" {
 		c.Hint("to get its addresses back from a snapshot: iwx-backup restore --mail-domain " + domain)
 	}

@@ -7,87 +7,68 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/desired"
+	"iwx/lib/dns"
 	"iwx/lib/mail"
+	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/mail/mailcheck"
-	"iwx/lib/ops/mail/maildns"
-	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 )
 
-func warnForeignMX(c *cli.Context, domain string, hosts []string, change string) {
-	c.Warnf("the MX record of %s points elsewhere, to %s, but this cluster now delivers its own mail for that domain here", domain, strings.Join(hosts, ", "))
-	c.Hint(fmt.Sprintf("if its mailboxes stay there: iwx-mail domain add --send-only %s\nto move them here: %s", domain, change))
+// route returns where the flags want the MX records to lead. Hosts without a preference get 10, 20 and so on.
+func (v *domainAddVerb) route(domain string) (dnsops.MailRoute, error) {
+	route := dnsops.MailRoute{Local: v.LocalMX}
+	if v.LocalMX && (v.SendOnly || v.MX != nil) {
+		return route, fault.Hint(fault.New(fault.Usage, "--local-mx cannot be combined with --send-only or --mx"), "iwx-mail domain add --help")
+	}
+	for i, text := range v.MX {
+		words := strings.Fields(text)
+		if len(words) == 1 {
+			words = []string{fmt.Sprint(10 * (i + 1)), words[0]}
+		}
+		data, err := dns.ParseData(domain, "MX", words)
+		if err != nil {
+			return route, err
+		}
+		route.MX = append(route.MX, data)
+	}
+	return route, nil
 }
 
-// addRecords adds the records of a domain to its zone, or prints them if iwx does not serve it.
-func (m *mailboxes) addRecords(c *cli.Context, domain string, sendOnly bool) error {
-	cluster, err := desired.Load(c, m.Server)
-	if err != nil {
-		return err
-	}
-	zones, err := cluster.Zones(c, m.Server)
-	if err != nil {
-		return err
-	}
-	defaults, err := cluster.ZoneDefaults(m.Server)
-	if err != nil {
-		return err
-	}
-	own, err := maildns.Read(c, m.Server, defaults)
-	if err != nil {
-		return err
-	}
-	if private, _ := cluster.Unpublished(); private != nil && !m.Sandboxed() {
+// publishRecords serves the records of a domain, or prints them if its zone is elsewhere.
+func (m *mailboxes) publishRecords(c *cli.Context, change *dnsops.MailChange, d mail.HostedDomain, mx []string) error {
+	if private, _ := change.Cluster.Unpublished(); private != nil && !m.Sandboxed() {
 		c.Notef("note: the internet cannot reach %s; behind NAT, set cluster.public_addresses and run this again, see iwx-network(7)", human.JoinAtMost(private, 4))
 	}
-	hosted, terms := mail.HostedDomain{Name: domain, SendOnly: sendOnly, Key: m.directory.Keys[domain]}, own.SPFTerms()
-	zone := maildns.ZoneOf(zones, domain)
-	if cluster.DNS == nil || zone == nil {
-		list, err := own.Records(hosted)
-		if err != nil {
-			return err
-		}
-		// Print them for the web forms of providers: without the quotes and final dots of a zone file.
-		c.Notef("add these records at the DNS provider for %s (@ is the domain itself):", domain)
-		for _, r := range list {
-			if err := c.Printf("%-18s %-5s %s\n", r.Name, r.Kind, strings.TrimSuffix(r.Data, ".")); err != nil {
+	mailcheck.WarnOfUnknownBackups(m.Server, change.Defaults)
+	if change.Zone != nil {
+		return change.Finish(c)
+	}
+	if err := change.Cluster.AddSenders(c, m.Server, change.Defaults); err != nil { // This may be the first domain.
+		return err
+	}
+	sets := (&dns.Zone{Name: d.Name}).MailRecords(change.Defaults, desired.MailDomain(d))
+	if mx != nil {
+		sets = append(slices.DeleteFunc(sets, func(s dns.Set) bool { return s.Type == "MX" }), dns.Set{Name: dns.Apex, Type: "MX", Data: mx})
+	}
+	// Print them for the web forms of providers: without the quotes and final dots of a zone file.
+	c.Notef("add these records at the DNS provider for %s (@ is the domain itself):", d.Name)
+	for _, set := range sets {
+		for _, data := range set.Data {
+			if err := c.Printf("%-18s %-5s %s\n", set.Name, set.Type, strings.TrimSuffix(dns.Unquote(data), ".")); err != nil {
 				return err
 			}
 		}
-		if !sendOnly {
-			if hosts := mailcheck.ForeignMX(c, m.Server, domain, defaults); len(hosts) > 0 {
-				warnForeignMX(c, domain, hosts, "change its MX record as shown")
-			}
-		} else if terms != "" {
-			c.Notef("if it already has an SPF record, only add%s to that", terms)
-		}
+	}
+	if terms := change.Defaults.SPFTerms(); d.SendOnly && terms != nil {
+		c.Notef("if it already has an SPF record, only add %s to that", strings.Join(terms, " "))
+	}
+	if d.SendOnly || mx != nil {
 		return nil
 	}
-	lacks, err := own.Compare(zone, hosted)
-	if err != nil {
-		return err
-	}
-	if lacks.MX != nil {
-		warnForeignMX(c, domain, lacks.ForeignMX, "iwx-dns point "+zone.Name+" --mail")
-	} else if lacks.ForeignHost != nil {
-		c.Warnf("these records still point elsewhere: %s; when the mailboxes are ready: iwx-dns point %s --mail", strings.Join(lacks.ForeignHost, ", "), zone.Name)
-	}
-	if lacks.SPF != nil {
-		c.Warnf("the SPF record of %s may not allow this cluster: add%s to it", domain, terms)
-	}
-	for i, r := range slices.Concat(lacks.Add, lacks.Replace) {
-		if err := m.changeRecord(c, map[bool]string{true: "add", false: "edit"}[i < len(lacks.Add)], zone.Name, r); err != nil {
-			return err
-		}
+	if hosts := mailcheck.ForeignMX(c, m.Server, d.Name, change.Defaults); len(hosts) > 0 {
+		c.Warnf("the MX record of %s points elsewhere, to %s, but this cluster now delivers its own mail for that domain here", d.Name, strings.Join(hosts, ", "))
+		c.Hint("if its mailboxes stay there: iwx-mail domain add --send-only " + d.Name + "\nto move them here: change its MX record as shown")
 	}
 	return nil
-}
-
-// changeRecord runs iwx-dns with the verb "add" or "edit" for one record; edit replaces the records of that
-// name and type. iwx-dns checks and serves the zone, and prints what it has done.
-func (m *mailboxes) changeRecord(c *cli.Context, verb, zone string, r maildns.Record) error {
-	cmd := command.Tool(c, m.Root, "iwx-dns", append([]string{verb, zone, r.Name, r.Kind}, r.Words()...)...)
-	_, cmd.Stdout, cmd.Stderr = c.Streams()
-	return fault.Wrap(cmd.Run(), "iwx-dns %s %s %s %s", verb, zone, r.Name, r.Kind)
 }

@@ -26,6 +26,9 @@ func operations() []operation {
 		{"add-site", 4, (*run).addSite},
 		{"database", 4, (*run).changeDatabases},
 		{"domain", 6, (*run).addHolding},
+		{"reorder", 1, (*run).reorder},
+		{"address", 2, (*run).moveAddress},
+		{"mail", 4, (*run).moveMail},
 		{"write", 3, func(r *run) { r.write(r.site().user) }},
 		{"edit", 4, (*run).edit},
 		{"apply", 5, (*run).apply},
@@ -217,6 +220,9 @@ func (r *run) rename() {
 	r.expect(fact{s.user, "sites", name, ""}, "data", before.get(s, "data"))
 	if r.roll("back", 2) == 0 {
 		r.do("iwx-site rename %s %s", name, s.name)
+		if zone := (fact{s.user, "zones", name, ""}); before[zone] == "" && r.now[zone] != "" { // It keeps the copied records.
+			r.do("iwx-dns delete --yes %s", name)
+		}
 		r.checkBack(before)
 	}
 }

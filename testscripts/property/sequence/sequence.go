@@ -4,7 +4,7 @@
 //   - other accounts are unchanged, and a new owner of a domain has nothing of the previous one;
 //   - an operation followed by its inverse gives the same description and data;
 //   - every active site serves a page that writes to its databases, and suspensions are in force;
-//   - whatever was lost was named by the command.
+//   - whatever was lost was named by the command, and that includes each of the administrator's DNS records.
 //
 // It shrinks a failing sequence, and prints the commands that remain.
 package sequence
@@ -249,5 +249,6 @@ func (r *run) do(format string, args ...any) {
 	before := r.now
 	if r.look(); !killed {
 		r.checkLosses(before, line+"\n"+out)
+		r.checkRecords(before, line+"\n"+out)
 	}
 }

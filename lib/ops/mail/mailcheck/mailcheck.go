@@ -19,7 +19,6 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
-	"iwx/lib/ops/mail/maildns"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -42,7 +41,7 @@ func Run(ctx context.Context, server *local.Server, directory *mail.Directory, o
 	if err != nil {
 		return nil, err
 	}
-	defaults, err := cluster.ZoneDefaults(server)
+	defaults, err := cluster.ZoneDefaults(ctx, server)
 	if err != nil {
 		return nil, err
 	}
@@ -55,8 +54,9 @@ func Run(ctx context.Context, server *local.Server, directory *mail.Directory, o
 		server: server, directory: directory,
 		inside: &dns.Defaults{Servers: cluster.Servers(), Mail: cluster.MailAddresses()},
 		domain: domain, resolver: newResolver(server), defaults: defaults, outgoing: outgoing,
-		backups: maildns.BackupServers(server, defaults.Servers),
+		backups: defaults.Backups,
 	}
+	WarnOfUnknownBackups(server, defaults)
 	d.checkNames(ctx)
 	if directory.SmartHost != nil {
 		d.checkSmartHost(ctx)
@@ -80,6 +80,15 @@ func Run(ctx context.Context, server *local.Server, directory *mail.Directory, o
 		}
 	}
 	return d.list, nil
+}
+
+// WarnOfUnknownBackups warns of the names in mail.backup_mx that no server has.
+func WarnOfUnknownBackups(server *local.Server, cluster *dns.Defaults) {
+	for _, name := range server.Config.Mail.BackupMX {
+		if !slices.ContainsFunc(cluster.Backups, func(s dns.Host) bool { return strings.EqualFold(s.Name, name) }) {
+			server.Warnf("mail.backup_mx in iwx.toml lists %q, which is not a server in this cluster", name)
+		}
+	}
 }
 
 // domainChecker collects what it finds about a domain.
@@ -150,7 +159,7 @@ func (d *domainChecker) checkInbound(ctx context.Context, addrs []netip.Addr, hi
 		detail = ""
 		if !slices.ContainsFunc(servers, func(name string) bool {
 			addrs, _ := d.resolver.addresses(ctx, name)
-			return slices.Contains(addrs, node.Addrs[0]) || len(addrs) > 0 && node.Addrs[0].IsPrivate() && name == maildns.BackupHost(node.Name)+"."+d.domain
+			return slices.Contains(addrs, node.Addrs[0]) || len(addrs) > 0 && node.Addrs[0].IsPrivate() && name == dns.BackupHost(node.Name)+"."+d.domain
 		}) {
 			detail = "no MX record of " + d.domain + " leads to " + node.Name
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/dns"
 	"iwx/lib/inventory"
 	"iwx/lib/local"
 	"iwx/lib/mail"
@@ -211,8 +212,8 @@ func DeleteAccount(ctx context.Context, server *local.Server, user string, o Del
 	} else if err != nil {
 		return err
 	}
-	kept, err := keptZones(ctx, editor, a.Rows)
-	if err != nil {
+	change := state.SiteChange{Purge: o.Purge, DeletedAccounts: []string{user}}
+	if _, err := releaseZones(ctx, server, a.Rows, &change); err != nil {
 		return err
 	}
 	if err := a.checkHoldings(ctx, server); err != nil {
@@ -232,7 +233,7 @@ func DeleteAccount(ctx context.Context, server *local.Server, user string, o Del
 			return err
 		}
 	}
-	seq, err := editor.Delete(ctx, a.Rows, state.SiteChange{Purge: o.Purge, Zones: kept, DeletedAccounts: []string{user}})
+	seq, err := editor.Delete(ctx, a.Rows, change)
 	if err != nil {
 		return err
 	}
@@ -261,7 +262,10 @@ func (a *Account) checkHoldings(ctx context.Context, server *local.Server) error
 			}
 		}
 	}
-	zones := lists.Filter(a.Holdings, func(held state.Holding) bool { return held.Part.Name == inventory.Zone })
+	zones := lists.Filter(a.Holdings, func(held state.Holding) bool {
+		stays := slices.ContainsFunc(server.Config.DNS.Names(), func(name string) bool { return dns.Within(name, held.Domain) })
+		return held.Part.Name == inventory.ZoneKey && !stays
+	})
 	return dnsops.CheckDispensable(ctx, server, lists.Map(zones, func(held state.Holding) string { return held.Domain })...)
 }
 

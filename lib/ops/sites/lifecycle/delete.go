@@ -10,14 +10,12 @@ import (
 	"time"
 
 	"iwx/lib/database"
-	"iwx/lib/dns"
 	"iwx/lib/inventory"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/ownership"
-	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -79,7 +77,8 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 	if err != nil {
 		return err
 	}
-	kept, err := keptZones(ctx, editor, rows)
+	change := state.SiteChange{Purge: o.Purge}
+	zoneNotes, err := releaseZones(ctx, server, rows, &change)
 	if err != nil {
 		return err
 	}
@@ -94,8 +93,11 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 		return err
 	}
 
-	lastSeq, err := editor.Delete(ctx, rows, state.SiteChange{Purge: o.Purge, Zones: kept})
+	lastSeq, err := editor.Delete(ctx, rows, change)
 	if err == nil {
+		for _, note := range zoneNotes {
+			server.Notef("%s", note)
+		}
 		err = finishDeletion(ctx, editor, rows, lastSeq, what, o.Timeout)
 	}
 	if err != nil {
@@ -118,24 +120,15 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 	return nil
 }
 
-// keptZones returns the zones that have to outlive some sites. It fails if one of their other zones cannot end yet.
-func keptZones(ctx context.Context, editor *sites.Editor, rows []state.SiteRow) ([]dns.Zone, error) {
-	p, leaving := plan.New(ctx, editor), lists.Map(rows, func(row state.SiteRow) string { return row.Domain })
+// releaseZones is dnsops.Release for sites that are about to be deleted.
+func releaseZones(ctx context.Context, server *local.Server, rows []state.SiteRow, change *state.SiteChange) ([]string, error) {
+	var names []string
 	for i := range rows {
-		if rows[i].Deleted { // The first run has seen to that.
-			continue
-		}
-		if err := p.KeepSharedZones(rows[i].Names(), leaving); err != nil {
-			return nil, err
-		}
-		if err := dnsops.CheckLeaving(ctx, editor.Server, rows[i].Names(), p.Change.Zones); err != nil {
-			return nil, err
+		if !rows[i].Deleted { // Otherwise the first run has seen to it.
+			names = append(names, rows[i].Names()...)
 		}
 	}
-	for _, text := range p.Change.Warnings {
-		editor.Warnf("%s", text)
-	}
-	return p.Change.Zones, nil
+	return dnsops.Release(ctx, server, names, change)
 }
 
 // finishDeletion waits until the nodes have removed the sites, and then removes them from the manager.

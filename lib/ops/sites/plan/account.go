@@ -87,7 +87,9 @@ func (p *Plan) Account(a *Account) error {
 		wrong.Add(p.describedSite(a, described))
 	}
 	for _, domain := range a.Names(reconcile.Delete, reconcile.Site) { // They are deleted afterwards, which is too late to refuse.
-		wrong.Add(a.At("sites", dnsops.CheckLeaving(p.ctx, p.editor.Server, a.Have.Site(domain).Names(), a.After.Zones)))
+		trial := &state.SiteChange{Zones: a.After.Zones, DeletedZones: a.Names(reconcile.Delete, reconcile.Zone)}
+		_, err := dnsops.Release(p.ctx, p.editor.Server, a.Have.Site(domain).Names(), trial)
+		wrong.Add(a.At("sites", err))
 	}
 	p.Change.LastUID = p.last
 	// A fault of the user is that of each site.

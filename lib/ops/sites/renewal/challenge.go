@@ -84,7 +84,7 @@ func (a *agent) Close() error {
 type probe func(ctx context.Context, at netip.Addr) (wrong string, err error)
 
 // awaitServers repeats the probe try until it finds nothing wrong with any server of the cluster, nor with
-// the extra servers in outside. It ignores servers that are unreachable or refuse the connection, since they
+// the extra servers in outside. It ignores drained web servers, and servers that cannot be reached, since they
 // get no visitors; but at least one has to answer. If ctx ends, it returns the last fault, or else the error
 // of ctx. program names what is probed: "web server".
 func (r *renewal) awaitServers(ctx context.Context, program string, outside []cluster.Node, try probe) error {
@@ -94,9 +94,13 @@ func (r *renewal) awaitServers(ctx context.Context, program string, outside []cl
 		if err != nil {
 			return false, err
 		}
+		drained, err := r.Store.Drained(ctx)
+		if err != nil {
+			return false, err
+		}
 		servers := []cluster.Node{{Name: r.Identity.Name, Address: r.Identity.Address}}
 		for i := range nodes {
-			if nodes[i].QueueState() != cluster.StateUnreachable {
+			if nodes[i].QueueState() != cluster.StateUnreachable && !(drained[nodes[i].ID] && program == "web server") {
 				servers = append(servers, nodes[i])
 			}
 		}

@@ -14,7 +14,6 @@ import (
 	"iwx/lib/dns"
 	"iwx/lib/dns/lookup"
 	dnsops "iwx/lib/ops/dns"
-	"iwx/lib/ops/mail/maildns"
 	"iwx/lib/site"
 	"iwx/lib/site/certorder"
 	"iwx/lib/sys/fault"
@@ -95,7 +94,7 @@ func (t *router) isOurs(addr netip.Addr) bool {
 
 // routeTo returns who can create a record; the zero Route for nobody.
 func (t *router) routeTo(ctx context.Context, record string) certorder.Route {
-	zone, provider := maildns.ZoneOf(t.zones.List, record), certorder.ProviderOf(t.providers, record)
+	zone, provider := dns.IndexOf(t.zones.List).Of(record), certorder.ProviderOf(t.providers, record)
 	if zone != nil && t.zones.Cluster.DNS != nil && zone.CanHold(t.zones.Defaults, record) {
 		if delegated, err := t.zones.IsDelegated(ctx, t.resolver, zone); delegated || err != nil && provider == nil {
 			return certorder.Route{Record: record}

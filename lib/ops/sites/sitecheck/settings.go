@@ -9,12 +9,14 @@ import (
 	"strings"
 
 	"iwx/lib/condition"
+	"iwx/lib/dns"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // AddSettings adds what only the manager knows of its sites: templates that have changed since, certificates, and rules
@@ -32,8 +34,13 @@ func (a *Answer) AddSettings(ctx context.Context, server *local.Server, domain s
 	if err != nil {
 		return err
 	}
+	records, err := dnsops.Review(ctx, server, strings.Fields(domain)...)
+	if err != nil {
+		return err
+	}
+	records = lists.Filter(records, func(f dns.Finding) bool { return f.Kind == dns.Pinned })
 	rules, err := checkRules(ctx, server, domain)
-	a.settings = slices.Concat(templates, certificates, strays, rules)
+	a.settings = slices.Concat(templates, certificates, strays, dnsops.Conditions(records), rules)
 	return err
 }
 
