@@ -71,6 +71,9 @@ func (t *test) setUp() {
 
 func (t *test) addDomain(name string) {
 	t.keys[name] = regexp.MustCompile(`v=DKIM1;.*p=[\w+/=]+`).FindString(t.mail("", "domain", "add", "--yes", name))
+	if t.keys[name] == "" {
+		log.Fatalf("iwx-mail domain add %s printed no key", name)
+	}
 }
 
 // awaitNode waits until the node has the address that was added last.

@@ -17,8 +17,8 @@ const phpMailer = "/usr/share/php/libphp-phpmailer/src/PHPMailer.php"
 func (t *test) checkForms() {
 	site, user, server := t.named("hotel"), "hotel"+t.seed, pick(t.scenario, "web1", "manager")
 	box, alias, target, outside := "desk@"+site, "owner@"+site, t.outsideAddress(), t.outsideAddress()
+	t.addDomain(site) // Once the site has a zone, the key would be published there instead of being printed.
 	feed("", "on", "manager", "iwx-site", "add", site, "--user", user, "--wait")
-	t.addDomain(site)
 	t.mail(password, "add", box)
 	t.mail("", "alias", "add", alias, target)
 	t.awaitNode(alias)
