@@ -3,7 +3,6 @@ package site
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"path"
 	"regexp"
 	"slices"
@@ -104,10 +103,11 @@ func CheckPHP(version string) error {
 // phpSizes is the pattern of sizes.
 const phpSizes = `[1-9][0-9]{0,8}[KMG]?`
 
-// phpSettings returns the settings of PHP that a site may have, with the patterns of their values.
-// None of them gives access to other sites.
-func phpSettings() map[string]string {
-	const size, number, truth = phpSizes, `[0-9]{1,9}`, `(?i:on|off)`
+const phpFlag = `(?i:on|off)`
+
+// basicPHP has the patterns of the settings that servers accept before FormatPrograms.
+func basicPHP() map[string]string {
+	const size, number, truth = phpSizes, `[0-9]{1,9}`, phpFlag
 	return map[string]string{
 		"memory_limit": size, "post_max_size": size, "upload_max_filesize": size,
 		"max_execution_time": number, "max_input_time": number, "max_input_vars": number, "max_file_uploads": number, "output_buffering": number,
@@ -118,16 +118,63 @@ func phpSettings() map[string]string {
 	}
 }
 
-// checkPHPSetting fails if setting is not NAME=VALUE with one of the settings that a site may have.
+// PHPForm returns the pattern for the values of a setting that iwx checks itself, which includes all the system settings
+// that a site may have. For any other it returns "": its value is text, and PHP must permit it per directory.
+func PHPForm(name string) string {
+	const level = `~?(-?[0-9]{1,10}|E_(ALL|STRICT|PARSE|RECOVERABLE_ERROR|(USER_)?(NOTICE|DEPRECATED)|(CORE_|COMPILE_|USER_)?(ERROR|WARNING)))`
+	joined := func(term string) string { return term + `( *[&|^] *` + term + `)*` }
+	return cmp.Or(map[string]string{
+		"error_reporting": joined(`(` + level + `|~?\( *` + joined(level) + ` *\))`),
+		"max_input_time":  `-1|[0-9]{1,9}`, "output_buffering": phpFlag + `|[0-9]{1,9}`, "apc.shm_size": `[1-9][0-9]{0,3}M|[1-9]G`,
+		"apc.enable_cli": phpFlag, "opcache.enable_cli": phpFlag, "expose_php": phpFlag, "file_uploads": phpFlag,
+	}[name], basicPHP()[name])
+}
+
+func hasForm(value, form string) bool {
+	return regexp.MustCompile(`^(?:` + form + `)$`).MatchString(value)
+}
+
+// ExtendsPHP reports whether one of the site's PHP settings needs FormatPrograms.
+func (s *Site) ExtendsPHP() bool {
+	return slices.ContainsFunc(s.PHPSettings, func(setting string) bool {
+		name, value, _ := strings.Cut(setting, "=")
+		return !hasForm(value, basicPHP()[name])
+	})
+}
+
+var (
+	phpName    = input.Pattern(`^[A-Za-z][\w.]{0,99}$`)
+	phpManaged = input.Pattern(`^(open_basedir|upload_tmp_dir|sys_temp_dir|sendmail_path|error_log|log_errors|(zend_)?extension|` +
+		`opcache\.(validate_.*|revalidate_freq|restrict_api|file_cache|lockfile_path)|\w+\.default_socket|` +
+		`session\.(save_.*|gc_probability|gc_divisor)|redis\.session\.lock.*|memcached\.sess_prefix)$`)
+
+	// No quoting protects these: PHP-FPM replaces $pool, and each server replaces the mark for its root directory.
+	phpUnquotable = input.Pattern(`[\pC\x{FFFD}]|\$pool|@IWX_ROOT@`)
+)
+
+func checkPHPName(name string) error {
+	if !phpName().MatchString(name) {
+		return fault.New(fault.Usage, "%.100q is not the name of a PHP setting", name)
+	}
+	if phpManaged().MatchString(name) {
+		return fault.Hint(fault.New(fault.Usage, "PHP setting %q cannot be set for a site, because iwx manages it", name), "see SETTINGS in iwx-php(7)")
+	}
+	return nil
+}
+
+// checkPHPSetting fails unless setting is a NAME=VALUE that can be written to a pool. Only PHP can tell whether it exists.
 func checkPHPSetting(setting string) error {
+	const longest = 500
 	name, value, _ := strings.Cut(setting, "=")
-	form, known := phpSettings()[name]
-	switch {
-	case !known:
-		return fault.Hint(fault.New(fault.Usage, "PHP setting %.100q cannot be set for a site", name), "the supported settings are: %s", strings.Join(slices.Sorted(maps.Keys(phpSettings())), ", "))
-	case !regexp.MustCompile(`^(?:` + form + `)$`).MatchString(value):
-		examples := []string{"Europe/Berlin", "UTF-8", "exec,system", "512M", "300", "on"} // the message shows the first that fits
-		fitting := slices.IndexFunc(examples, regexp.MustCompile(`^(?:`+form+`)$`).MatchString)
+	switch form, err := PHPForm(name), checkPHPName(name); {
+	case err != nil:
+		return err
+	case form == "" && (value == "" || len(value) > longest || phpUnquotable().MatchString(value)):
+		return fault.New(fault.Usage, "PHP setting %s cannot be %.100q: expected 1 to %d bytes of printable text, without $pool", name, value, longest)
+	case form == phpFlag && hasForm(value, `[01]|(?i:true|false|yes|no)`): // A file may have these, see PHPSetting.
+	case form != "" && !hasForm(value, form):
+		examples := []string{"Europe/Berlin", "UTF-8", "exec,system", "E_ALL & ~E_NOTICE", "512M", "300", "on"}
+		fitting := slices.IndexFunc(examples, func(example string) bool { return hasForm(example, form) })
 		return fault.New(fault.Usage, "PHP setting %s cannot be %.100q: expected a value such as %s=%s", name, value, name, examples[fitting])
 	}
 	bounds, bounded := map[string][2]int{
@@ -151,7 +198,10 @@ func PHPSetting(text string) string {
 	if inner, quoted := strings.CutPrefix(value, `"`); quoted && strings.HasSuffix(inner, `"`) {
 		value = strings.TrimSuffix(inner, `"`)
 	}
-	return strings.TrimSpace(name) + "=" + value
+	if name = strings.TrimSpace(name); PHPForm(name) == phpFlag {
+		value = cmp.Or(map[string]string{"0": "off", "false": "off", "no": "off", "1": "on", "true": "on", "yes": "on"}[strings.ToLower(value)], value)
+	}
+	return name + "=" + value
 }
 
 // SetPHP changes settings of PHP, each NAME=VALUE. An empty value restores the default.
@@ -160,12 +210,12 @@ func (s *Site) SetPHP(settings []string) error {
 	for _, setting := range settings {
 		setting = PHPSetting(setting)
 		name, value, assigned := strings.Cut(setting, "=")
-		unset := assigned && value == "" && phpSettings()[name] != ""
+		unset := assigned && value == "" && checkPHPName(name) == nil
 		if err := checkPHPSetting(setting); err != nil && !unset {
 			return err
 		}
 		// A size below 1 MiB without a unit probably lacks its M.
-		if phpSettings()[name] == phpSizes && !unset && strings.Trim(value, "0123456789") == "" && phpSize(value) < 1<<20 {
+		if PHPForm(name) == phpSizes && !unset && strings.Trim(value, "0123456789") == "" && phpSize(value) < 1<<20 {
 			return fault.New(fault.Usage, "PHP setting %[1]s is only %[2]s bytes; if you meant megabytes, use %[1]sM", setting, value)
 		}
 		list = slices.DeleteFunc(list, func(old string) bool { return strings.HasPrefix(old, name+"=") })

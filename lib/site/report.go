@@ -62,7 +62,7 @@ type Report struct {
 // Since FormatNames, they accept long database names and an OldHome in /chroot.
 // Since FormatSizes, a site can set its number of PHP workers and the size of its opcache.
 // Since FormatCache, it can have a page cache. Since FormatShield, it can have CacheRules, a LoginLimit and a Shield.
-const Format = FormatShield
+const Format = FormatPrograms
 
 // The first Format with each of these abilities.
 const (
@@ -73,6 +73,7 @@ const (
 	FormatSizes    = 6
 	FormatCache    = 7
 	FormatShield   = 8
+	FormatPrograms = 9
 )
 
 // MissingPrerequisite is something that sites need and a server lacks.

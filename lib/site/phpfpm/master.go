@@ -64,11 +64,13 @@ func OwnMaster(pool, socket string) (config string, workers int) {
 // WantsOwnMaster reports whether a pool was rendered by a version that gives each site its own master.
 func WantsOwnMaster(pool string) bool { return strings.HasPrefix(pool, "; The pool of ") }
 
+var apcuSize = input.Pattern(`(?m)^php_admin_value\[(apc\.shm_size)\] = (\w+)$`) // It also stays in the pool, for php(1).
+
 var opcacheSize = input.Pattern(`(?m)^php_admin_value\[(opcache\.(?:memory_consumption|interned_strings_buffer|max_accelerated_files))\] = (\d+)$`)
 
 // MasterFlags returns the flags for those settings of a pool that PHP only reads when the master starts.
 func MasterFlags(pool string) (flags string) {
-	for _, found := range opcacheSize().FindAllStringSubmatch(pool, -1) {
+	for _, found := range append(opcacheSize().FindAllStringSubmatch(pool, -1), apcuSize().FindAllStringSubmatch(pool, -1)...) {
 		flags += " -d " + found[1] + "=" + found[2]
 	}
 	return flags

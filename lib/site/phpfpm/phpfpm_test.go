@@ -51,3 +51,15 @@ func TestOwnMaster(t *testing.T) {
 		t.Errorf("%d workers:\n%s", workers, config)
 	}
 }
+
+func TestManagedSettingsAreRefused(t *testing.T) {
+	found := poolSetting().FindAllStringSubmatch(poolText, -1)
+	if len(found) == 0 {
+		t.Fatal("the template has no settings")
+	}
+	for _, setting := range found {
+		if new(site.Site).SetPHP([]string{setting[1] + "=1"}) == nil {
+			t.Errorf("a site can set %s, which the pool sets too", setting[1])
+		}
+	}
+}

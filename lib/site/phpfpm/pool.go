@@ -26,12 +26,12 @@ type Pool struct {
 // Dir returns the path of one of site.PHPDirs.
 func (p *Pool) Dir(name string) string { return p.Mark + p.Site.PHPDir(name) }
 
-// Settings returns the site's settings of PHP by name, with those that have a default.
+// Settings returns the site's settings of PHP by name, in php.ini syntax, with those that have a default.
 func (p *Pool) Settings() map[string]string {
 	list := map[string]string{"memory_limit": "256M", "post_max_size": p.Site.MaxBody(), "upload_max_filesize": p.Site.MaxBody()}
 	for _, setting := range p.Site.PHPSettings {
 		name, value, _ := strings.Cut(setting, "=")
-		list[name] = value
+		list[name] = iniValue(name, value)
 	}
 	return list
 }
@@ -55,7 +55,10 @@ const CurrentMark = "; Format 2"
 // server replace the site's master and discard its compiled scripts.
 func WithRestarts(pool string, restarts int) string {
 	const setting = "env[IWX_RESTARTS] = "
-	if pool, _, _ = strings.Cut(pool, setting); restarts == 0 {
+	if i := strings.Index(pool, "\n"+setting); i >= 0 {
+		pool = pool[:i+1]
+	}
+	if restarts == 0 {
 		return pool
 	}
 	return pool + setting + strconv.Itoa(restarts) + "\n"

@@ -1,11 +1,13 @@
 package phpfpm
 
 import (
+	"bytes"
 	"context"
 	"path/filepath"
 	"strings"
 	"time"
 
+	"iwx/lib/site"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
@@ -14,13 +16,46 @@ import (
 // warning matches what PHP prints about a setting that it ignores.
 var warning = input.Pattern(`(?m)^(?:PHP )?Warning: +(?:PHP Startup: )?(.*) in Unknown on line 0`)
 
+var boolean = input.Pattern(`^(?i:on|off|true|false|yes|no)$`)
+
+// iniValue quotes a value, so that PHP expands neither constants nor variables in it.
+func iniValue(name, value string) string {
+	if site.PHPForm(name) != "" || boolean().MatchString(value) {
+		return value
+	}
+	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, `$`, `\$`).Replace(value) + `"`
+}
+
+// checkPerDirectory fails unless PHP, with the extensions of its FPM, would accept a setting in .user.ini.
+func (s *Server) checkPerDirectory(ctx context.Context, name string) error {
+	const script = `$s = ini_get_all()[$argv[1]] ?? null; echo $s ? ($s["access"] & INI_PERDIR ? "permitted" : "system") : "unknown";`
+	cmd, extensions := command.Clean(ctx, s.CLI(), "-r", script, "--", name), s.belowRoot(s.layout().Extensions)
+	cmd.Env = append(cmd.Env, "PHP_INI_SCAN_DIR="+extensions, "PHPRC="+filepath.Dir(extensions))
+	switch out, err := cmd.Output(); {
+	case err != nil:
+		return fault.Errorf("cannot ask the command-line PHP %s about %s: %w", s.Version, name, fault.ExplainTimeout(ctx, err))
+	case bytes.HasSuffix(out, []byte("permitted")):
+		return nil
+	case bytes.HasSuffix(out, []byte("system")):
+		return fault.Hint(fault.New(fault.Usage, "PHP setting %q cannot be set for a site, because PHP does not permit it per directory", name),
+			"set it for all sites in php.ini, or see SETTINGS in iwx-php(7)")
+	}
+	return fault.Hint(fault.New(fault.Usage, "PHP %s has no setting %q", s.Version, name), "check the spelling, or install its extension on every server")
+}
+
 // CheckSetting fails if this version of PHP rejects a setting, NAME=VALUE. It runs PHP with the setting and
 // looks for a warning: in a pool, PHP would silently use the default instead.
 func (s *Server) CheckSetting(ctx context.Context, setting string) error {
 	const limit = 20 * time.Second
 	ctx, cancel := fault.WithTimeout(ctx, limit, filepath.Base(s.program()))
 	defer cancel()
-	out, err := command.New(ctx, s.program(), "-n", "-d", "display_errors=1", "-d", "html_errors=0", "-d", setting, "-i").CombinedOutput()
+	name, value, _ := strings.Cut(setting, "=")
+	if site.PHPForm(name) == "" {
+		if err := s.checkPerDirectory(ctx, name); err != nil {
+			return err
+		}
+	}
+	out, err := command.New(ctx, s.program(), "-n", "-d", "display_errors=1", "-d", "html_errors=0", "-d", name+"="+iniValue(name, value), "-i").CombinedOutput()
 	if err != nil {
 		return fault.ExplainTimeout(ctx, err)
 	}
@@ -29,7 +64,6 @@ func (s *Server) CheckSetting(ctx context.Context, setting string) error {
 		return nil
 	}
 	err = fault.New(fault.Usage, "PHP %s ignores %s: %s", s.Version, setting, found[1])
-	name, value, _ := strings.Cut(setting, "=")
 	if name != "date.timezone" {
 		return err
 	}

@@ -40,6 +40,7 @@ type needs struct {
 	limited  string               // a site with limits, "" for none
 	shared   string               // a site that shares its user, "" for none
 	sized    string               // a site that sizes its PHP, "" for none
+	extended string               // a site with PHP settings that need site.FormatPrograms, "" for none
 	wild     string               // a site with a wildcard as alias, "" for none
 
 	localhost string // a site that reaches database.server as localhost, "" for none
@@ -88,6 +89,9 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 		}
 		if spec.SizesPHP() {
 			need.sized = spec.Domain
+		}
+		if spec.ExtendsPHP() {
+			need.extended = spec.Domain
 		}
 		if spec.UsesLocalhost() && server.Config.Database.Server != "" {
 			need.localhost = spec.Domain
@@ -142,6 +146,8 @@ func (need *needs) checkOwn(n *cluster.Node) error {
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx supports neither long database names nor an old home in /chroot", need.names, n.Name), "install this version on %s", n.Name)
 	case need.sized != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatSizes:
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support pm and opcache settings", need.sized, n.Name), "install this version on %s", n.Name)
+	case need.extended != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatPrograms:
+		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support these PHP settings", need.extended, n.Name), "iwx-node upgrade %s", n.Name)
 	case need.cached != "" && n.Status.SiteFormat > 0 && n.Status.SiteFormat < site.FormatCache:
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support --cache", need.cached, n.Name), "install this version on %s", n.Name)
 	case need.shield != "" && n.Status.SiteFormat > 0 && n.Status.SiteFormat < site.FormatShield:

@@ -67,6 +67,13 @@ func (p *Plan) Fit(r reconcile.Request, size int64) error {
 		if err := f.site(s, cmp.Or(r.Have.Site(s.Domain), s)); err != nil {
 			return fault.Errorf("site %s: %w", s.Domain, err)
 		}
+		s.PHPSettings = lists.Filter(s.PHPSettings, func(setting string) bool {
+			err := p.checkPHPSetting(s.PHP, setting)
+			if err != nil {
+				f.skip("a PHP setting of %s is left out: %s", s.Domain, fault.Message(err))
+			}
+			return err == nil
+		})
 	}
 	present := lists.Set(lists.Map(r.Have.Addresses, func(a mail.Address) string { return a.Name }))
 	most := cmp.Or(max(p.editor.Config.Mail.AccountHourly, 0), mailserver.DefaultHourly)
@@ -204,7 +211,9 @@ func (p *Plan) Resolve(want, have *archive.Account) (err error) {
 		}
 		if err == nil && !slices.Equal(s.PHPSettings, had.PHPSettings) {
 			s.PHPSettings = nil
-			err = cmp.Or(s.SetPHP(described.PHPSettings), p.checkPHPSettings(s, described.PHPSettings))
+			if err = s.SetPHP(described.PHPSettings); err == nil {
+				err = p.checkPHPSettings(s, described.PHPSettings)
+			}
 		}
 		if err == nil && described.Certificate != had.Certificate {
 			err = fault.Wrap(p.normalizeCertificate(described, s.Names()), "certificate")

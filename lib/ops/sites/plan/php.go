@@ -74,20 +74,31 @@ func (p *Plan) checkPHPSettings(s *site.Site, settings []string) error {
 	if s.PHP == "" {
 		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("site %[1]s does not use PHP, so these settings have no effect until you run: iwx-site edit %[1]s --php", s.Domain))
 	}
-	fpm, err := phpfpm.Named(p.editor.Root, s.PHP)
-	if err != nil {
-		return nil // it runs no PHP, or a version that only other servers have
-	}
 	for _, setting := range settings {
 		if setting = site.PHPSetting(setting); strings.HasSuffix(setting, "=") {
 			continue
 		}
-		if err := fpm.CheckSetting(p.ctx, setting); err != nil {
+		if err := p.checkPHPSetting(s.PHP, setting); err != nil {
 			return err
 		}
 	}
 	if limited := s.Uploads(); limited != "" {
 		p.Change.Warnings = append(p.Change.Warnings, limited)
+	}
+	return nil
+}
+
+// checkPHPSetting asks the PHP that would run a site about a setting. Without one, only the settings that iwx knows pass.
+func (p *Plan) checkPHPSetting(version, setting string) error {
+	fpm, err := phpfpm.Named(p.editor.Root, version)
+	if err != nil {
+		fpm, err = phpfpm.Named(p.editor.Root, "")
+	}
+	if err == nil {
+		return fpm.CheckSetting(p.ctx, setting)
+	}
+	if name, _, _ := strings.Cut(setting, "="); site.PHPForm(name) == "" {
+		return fault.Errorf("cannot check PHP setting %q: %w", name, err)
 	}
 	return nil
 }
