@@ -71,8 +71,16 @@ func (c *Cluster) visitorItems() (profile items) {
 		profile.add(realip.Item(realip.Trusted, realip.Spec{Balancers: protected}))
 	}
 	var banned []netip.Prefix
+	var agents []string
 	for _, b := range c.Bans {
-		banned = append(banned, b.Network)
+		if b.Agent != "" {
+			agents = append(agents, b.Agent)
+		} else {
+			banned = append(banned, b.Network)
+		}
+	}
+	if agents != nil {
+		profile.add(realip.Item(realip.Agents, realip.Spec{Agents: agents}))
 	}
 	var blocked []netip.Prefix
 	for _, p := range outermost(banned) {

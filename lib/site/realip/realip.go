@@ -44,6 +44,7 @@ type Spec struct {
 	Secure      bool              `json:"secure,omitempty"`      // of DefaultHost: also at port 443
 	Dir         string            `json:"dir,omitempty"`         // of SelfTest: the directory of its page
 	Banned      firewall.Networks `json:"banned,omitempty"`      // of Bans
+	Agents      []string          `json:"agents,omitempty"`      // of Agents
 }
 
 // Item returns the item of a service.
@@ -96,8 +97,8 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	if len(names) == 0 {
 		return "", nil
 	}
-	if item.Name == Bans {
-		return "have " + strings.Join(names, " and ") + " refuse the banned addresses", nil
+	if item.Name == Bans || item.Name == Agents {
+		return "have " + strings.Join(names, " and ") + " refuse the banned visitors", nil
 	}
 	if item.Name == Trusted {
 		return "exempt the cluster's own addresses and its proxies from the limit on logins", nil
@@ -192,7 +193,7 @@ func (a *Applier) programs(ctx context.Context, service string) (list []program,
 	switch service {
 	case Trusted:
 		return []program{varnish{unit.On(a.Root, nil)}}, nil
-	case "http", "https", DefaultHost, SelfTest, Bans:
+	case "http", "https", DefaultHost, SelfTest, Bans, Agents:
 		for _, s := range vhost.Find(a.Root) {
 			switch {
 			case !s.Installed():

@@ -18,6 +18,9 @@ const SelfTest = "self-test"
 // Bans is the name of the item that has web servers refuse the visitors whose addresses only they can see.
 const Bans = "bans"
 
+// Agents is the name of the item that has web servers refuse user agents.
+const Agents = "agent-bans"
+
 // web is a web server, for HTTP without TLS or for one of the items above.
 type web struct {
 	*vhost.Server
@@ -32,6 +35,9 @@ func (w web) changes(spec Spec) []vhost.Change {
 	}
 	if w.service == Bans {
 		return []vhost.Change{w.Bans(spec.Banned)}
+	}
+	if w.service == Agents {
+		return []vhost.Change{w.AgentBans(spec.Agents)}
 	}
 	if w.service == SelfTest {
 		return []vhost.Change{w.SelfTest(spec.Dir)}

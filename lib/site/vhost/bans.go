@@ -31,6 +31,26 @@ func (s *Server) Bans(networks []netip.Prefix) Change {
 	return c
 }
 
+// AgentBans returns the change with which the server refuses the requests whose user agent contains one of the texts.
+func (s *Server) AgentBans(agents []string) Change {
+	each := func(format, separator string) string {
+		return lists.Join(agents, separator, func(agent string) string { // In hexadecimal, no byte is special.
+			return fmt.Sprintf(format, strings.ReplaceAll(fmt.Sprintf(" % x", agent), " ", `\x`))
+		})
+	}
+	c := Change{Domain: "agents"}
+	switch {
+	case len(agents) == 0:
+	case s.Syntax == "nginx":
+		// Asking for a password is the only conditional refusal that every server block inherits, whatever its template.
+		c.Text = clientsNotice + "map $http_user_agent $iwx_agent {\ndefault off;\n" + each("~*%s banned;\n", "") +
+			"}\nauth_basic $iwx_agent;\nauth_basic_user_file /dev/null;\n"
+	default:
+		c.Text = clientsNotice + `<If "` + each("req_novary('User-Agent') =~ /%s/i", " || ") + "\">\n\tRedirect 403\n</If>\n"
+	}
+	return c
+}
+
 // matchAny returns an expression for Apache that applies an operator to the networks. It is a binary search, so that its cost
 // hardly depends on their number.
 func matchAny(operator string, networks []netip.Prefix) string {

@@ -157,7 +157,9 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 	case "ban":
 		bans, _ := b.Store.Bans(c)
 		for _, ban := range bans {
-			offer(networkText(ban.Network), ban.Reason)
+			if ban.Agent == "" {
+				offer(ban.String(), ban.Reason)
+			}
 		}
 	case "service":
 		for _, name := range lb.Groups() {
