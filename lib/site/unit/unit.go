@@ -54,12 +54,15 @@ type Site struct {
 // RevisionProbes is the first Revision whose Apache answers the probes of the page cache.
 const RevisionProbes = 1
 
+// revision rises with each release that changes apache.conf.
+const revision = 2
+
 // UsesVarnish is site.Site.UsesVarnish.
 func (s *Site) UsesVarnish() bool { return s.Cache > 0 || s.LoginLimit > 0 || s.Shield }
 
 // Outdated reports whether the previous release has written this unit, and iwx-queued is about to replace it.
 func (s *Site) Outdated() bool {
-	return s != nil && s.MaxWait > 0 && s.Revision < RevisionProbes && slices.ContainsFunc(s.Services, func(svc Service) bool { return svc.PHP == "" })
+	return s != nil && s.MaxWait > 0 && s.Revision < revision && slices.ContainsFunc(s.Services, func(svc Service) bool { return svc.PHP == "" })
 }
 
 // Service is a program that answers on a socket.
@@ -142,7 +145,7 @@ func (u Units) For(spec *site.Spec) (*Site, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.Revision = RevisionProbes
+		s.Revision = revision
 		s.Services = append(s.Services, Service{Name: spec.ApacheService(), TLS: spec.Certificate != "", Client: u.WebUser, Workers: site.ApacheThreads, Config: config})
 	}
 	return s, nil

@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -134,9 +135,15 @@ func parseError(text, domain string) (l Line, ours bool) {
 			l.At = at.UnixMilli()
 		}
 	}
-	l.Text = text
+	l.Text = headerLimits().Replace(text)
 	return l, true
 }
+
+// headerLimits adds the limit to what the web servers say about a response header that is too long.
+var headerLimits = sync.OnceValue(func() *strings.Replacer {
+	const apache, nginx = "AH01070: Error parsing script headers", "upstream sent too big header"
+	return strings.NewReplacer(apache, apache+" (one is malformed, or longer than 8190 bytes)", nginx, nginx+" (the limit is 32 KiB in all)")
+})
 
 // cursor is a place in a log: a file, which may have been renamed since, and an offset.
 type cursor struct {
