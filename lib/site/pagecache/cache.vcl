@@ -25,12 +25,17 @@ import vsthrottle;
 {{- /* The request headers that a fetch keeps. Every header that is neither here nor ignored may be a credential. */}}
 {{- define "kept"}}Host|Accept|Accept-Encoding|User-Agent|X-Forwarded-Proto|X-Iwx-Client{{end}}
 
+{{- /* What the names of credentials look like. The shield can afford to guess, since it shares no page. */}}
+{{- define "credentials"}}[\w.-]*(?:auth|key|token|secret|sess|jwt|passw|credential|signature|hmac|nonce|licen[cs]e|log(?:ged_?)?in|\bapi|sid\b)[\w.-]*{{end}}
+
 {{- /* The URLs to which common applications post passwords. */}}
 {{- define "logins" -}}
 (?i)^[^?]*/(?:(?:wp-login|xmlrpc)\.php|loginpost|administrator/*(?:index\.php)?(?:\?|$))
 {{- ""}}|^[^?]*/(?:log-?in|sign[-_]?in|connexion|my-account)(?:/+index)?(?:\.php)?[/.]*(?:\?|$)
 {{- ""}}|[?&](?:_task=login|task=user\.login)|:(?:UserLogin|Anmelden|Connexion|Entrar)
 {{- end}}
+
+{{- define "bucket"}}var.get("guesser"), std.integer({{field "req" "logins"}}, 1), {{.LoginPeriod}}s, {{.LoginBlock}}s{{end}}
 
 {{- /* A binary search keeps the cost of a request independent of the number of sites. */}}
 {{- define "search"}}
@@ -73,14 +78,41 @@ sub limit_logins {
 		return;
 	}
 	# An IPv6 subscriber has at least a /64.
-	if (vsthrottle.is_denied({{field "req" "key"}} + " " + regsub(var.get("from"), "^((?:[0-9a-f]+:){4}|[0-9a-f:]*?::)[0-9a-f:]*$", "\1"),
-	    std.integer({{field "req" "logins"}}, 1), {{.LoginPeriod}}s, {{.LoginBlock}}s)) {
+	var.set("guesser", {{field "req" "key"}} + " " + regsub(var.get("from"), "^((?:[0-9a-f]+:){4}|[0-9a-f:]*?::)[0-9a-f:]*$", "\1"));
+	if (vsthrottle.is_denied({{template "bucket" .}})) {
+		std.log({{field "req" "key"}} + " login-limit");
 		return (synth(429));
 	}
 	if (vsthrottle.is_denied("logins", 20000, 5m)) {}
+
+	# Every XML-RPC call has the password, so only those that fail may count. A pipe would hide the response.
+	if (req.url ~ "^[^?]*/xmlrpc\.php(?:\?|$)") {
+		set req.http.X-Iwx-Step = "call";
+		set req.http.X-Iwx-Why = "method POST";
+		unset req.http.Accept-Encoding;
+		call find_backend;
+		return (pass);
+	}
 }
 
-# Sets X-Iwx-Why unless the request is anonymous, and X-Iwx-Url to its URL without click IDs.
+# Sets X-Iwx-Challenge for a GET request, unless it may pass the shield.
+sub challenge {
+	if (var.get("credential") || req.http.Cookie ~ "(^|; *){{.ShieldCookie}}=" ||
+	    req.url ~ "(?i)[?&](?:api|access|auth|oauth|consumer|client|licen[cs]e|ws)?[-_]?(?:key|token|secret|signature)=[^&]" ||
+	    std.ip(regsub(req.http.X-Iwx-Client, "^.* ", ""), client.ip, false) ~ trusted) {
+		return;
+	}
+	# A page's own files and requests cannot run the script, and the page may have come from the cache.
+	if (req.url ~ "(?i)^[^?]*\.(?:jpe?g|png|gif|webp|avif|svg|ico|css|m?js|wasm|woff2?|[ot]tf|mp[34]|webm|pdf|txt)(?:\?|$)" ||
+	    req.http.Sec-Fetch-Site == "same-origin" && req.http.Sec-Fetch-Dest != "document" ||
+	    req.http.Origin && req.http.Sec-Fetch-Mode == "cors" || req.http.X-Requested-With == "XMLHttpRequest") {
+		return;
+	}
+	set req.http.X-Iwx-Challenge = "1";
+}
+
+# Sets X-Iwx-Why unless the request is anonymous, and X-Iwx-Url to its URL without click IDs. While the shield is up,
+# it also looks for credentials.
 sub classify {
 	if (req.method !~ "^(GET|HEAD)$" || req.url !~ "^/") {
 		set req.http.X-Iwx-Why = "method " + regsub(req.method, "^(\w{0,20}).*", "\1");
@@ -97,6 +129,12 @@ sub classify {
 		# Some parsers also split cookies at commas and spaces.
 		var.set("cookies", regsuball(";" + regsuball(req.http.Cookie, ", ", "; "), "; *(?:{{$.ShieldCookie}}|{{.Cookies}})=(?:[^;,\s]++|,(?![\w.-]*=))*+(?=;|$)", ""));
 		var.set("rest", regsuball(var.get("query"), "&{{.Params}}(?:=[^&]*)?(?=&|$)", ""));
+		# Crawlers that sign their requests (Web Bot Auth) send Signature, Signature-Input and Signature-Agent.
+		if ({{field "req" "shield"}} == "true" && (req.http.Signature && !req.http.Signature-Agent ||
+		    header.get(req.http.X-Iwx-Other, "(?i)^ *(?!Signature)(?:{{template "credentials"}}|{{.KeptHeaders}}):") ||
+		    var.get("cookies") ~ "(?i); *(?:{{template "credentials"}}|[\w-]*[0-9a-f]{20}|{{.KeptCookies}})=")) {
+			var.set("credential", "1");
+		}
 	}
 {{- end}}
 	if (req.http.X-Iwx-Other == "X-Forwarded-Host: " + req.http.Host || req.http.X-Iwx-Other == "x-forwarded-host: " + req.http.Host) {
@@ -143,12 +181,8 @@ sub vcl_recv {
 			return (synth(307));
 		}
 		call classify;
-
-		# A page's own files and requests pass the shield, since the page may have come from the cache.
-		if ({{field "req" "shield"}} == "true" && !req.http.X-Iwx-Why && req.method == "GET" && req.http.Cookie !~ "(^|; *){{.ShieldCookie}}=" &&
-		    req.url !~ "(?i)^[^?]*\.(?:jpe?g|png|gif|webp|avif|svg|ico|css|m?js|wasm|woff2?|[ot]tf|mp[34]|webm|pdf|txt)(?:\?|$)" &&
-		    (req.http.Sec-Fetch-Site != "same-origin" || req.http.Sec-Fetch-Dest == "document")) {
-			set req.http.X-Iwx-Challenge = "1";
+		if ({{field "req" "shield"}} == "true" && req.method == "GET") {
+			call challenge;
 		}
 		if (req.http.X-Iwx-Why || {{field "req" "fresh"}} == "0s") {
 			set req.http.X-Iwx-Step = "pipe";
@@ -268,6 +302,16 @@ sub vcl_miss {
 }
 
 sub vcl_backend_fetch {
+	# The site limits the time of these. If Varnish gave up on a first fetch, the visitor's own request would overlap it.
+	if (bereq.http.X-Iwx-Step ~ "call|first") {
+		set bereq.first_byte_timeout = 1h;
+	}
+	if (bereq.http.X-Iwx-Step == "call") {
+		set bereq.between_bytes_timeout = 1h;
+		unset bereq.http.X-Iwx-Site;
+		return (fetch);
+	}
+	var.set_real("began", std.real(time=now));
 	unset bereq.http.If-Modified-Since;
 	unset bereq.http.If-None-Match;
 	unset bereq.http.X-Varnish;
@@ -350,11 +394,19 @@ sub judge {
 }
 
 sub vcl_backend_response {
+	if (bereq.http.X-Iwx-Step == "call") {
+		set beresp.storage = storage.pages;
+		return (deliver);
+	}
 	if (beresp.status >= 500) {
 		return (error(500));
 	}
 	if (bereq.uncacheable) {
-		# The answer to a probe: 594 if the site admits the visitor, 595 if the file has changed, and 596 otherwise.
+		# The answer to a probe: 594 if the site admits the visitor, 595 if the file has changed, 597 if the page is too slow
+		# to fetch, and 596 otherwise.
+		if (beresp.status == 408) {
+			return (error(597));
+		}
 		if (beresp.status == 200 && bereq.http.If-None-Match && beresp.http.ETag != bereq.http.If-None-Match) {
 			return (error(595));
 		}
@@ -386,6 +438,9 @@ sub vcl_backend_response {
 		set beresp.http.X-Iwx-Probe = beresp.http.ETag;
 	}
 	set beresp.grace = 15m;
+	if (std.real(time=now) > var.get_real("began") + 10) { # Fetching it again would time out, and keep this one.
+		set beresp.grace = 0s;
+	}
 	set beresp.do_stream = false;
 	# Varnish does not count the kilobyte that it needs to manage an object, so tiny pages would outgrow the limit.
 	set beresp.http.X-Iwx-Ballast = "{{printf "%02000d" 0}}";
@@ -427,11 +482,23 @@ sub vcl_backend_error {
 }
 
 sub vcl_deliver {
+	if (req.http.X-Iwx-Step == "call") {
+		if (resp.http.X-Iwx-Succeeded) {
+			vsthrottle.return_token({{template "bucket" .}});
+		}
+		unset resp.http.X-Iwx-Succeeded;
+		unset resp.http.Via;
+		unset resp.http.X-Varnish;
+		return (deliver);
+	}
 	if (req.http.X-Iwx-Step == "probe") {
 		unset req.http.X-Iwx-Step;
 		set req.http.X-Iwx-Admitted = "1";
 		if (resp.status == 595) {
 			set req.http.X-Iwx-Step = "reload";
+		} else if (resp.status == 597) {
+			set req.http.X-Iwx-Why = "slow";
+			set req.http.X-Iwx-Step = "pipe";
 		} else if (resp.status == 596 || resp.status != 594 && req.http.X-Iwx-Probe == "new") {
 			# The next visitor is probed too, since the page may no longer be public.
 			vsthrottle.return_token(var.get("page"), 1, {{.ProbeEvery}}s);

@@ -55,6 +55,8 @@ func (c *counts) add(key, result, reason string) {
 	case "challenge":
 		c.challenges[key]++
 		reason = "shield"
+	case "login-limit":
+		reason = result
 	case "hit":
 		c.total.Hits++
 	default:

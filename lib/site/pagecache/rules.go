@@ -31,6 +31,7 @@ type rules struct {
 	ID                       string
 	Cookies, Headers, Params string
 	SetCookies, Varies       string
+	KeptCookies, KeptHeaders string // those that it must not ignore, which pass the shield
 	Expiry                   bool
 }
 
@@ -46,6 +47,7 @@ func rulesOf(id string, r site.CacheRules) rules {
 	}
 	return rules{
 		ID: id, Cookies: ignored("cookie", consent...), Headers: ignored("header"), Params: ignored("param"),
+		KeptCookies: anyOf(r.Kept("cookie")), KeptHeaders: anyOf(r.Kept("header")),
 		SetCookies: own("cookie"), Varies: own("vary"), Expiry: slices.Contains(r.CacheIgnore, site.IgnoreExpiry),
 	}
 }

@@ -31,7 +31,7 @@ type config struct {
 	SlotDir string
 	Slots   []string // names of the links to the sites' sockets in SlotDir, sorted
 	Rules   []rules
-	Trusted []netip.Prefix // addresses whose logins are not limited
+	Trusted []netip.Prefix // addresses that pass the shield and the limit on logins
 }
 
 // fields names the words of a site's variable, see Cache.publish.

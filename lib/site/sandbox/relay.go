@@ -104,9 +104,13 @@ func (r *Relay) serve(ctx context.Context) error {
 					return err
 				}
 				key, isProbe := r.refusals.keyOf(start[:n])
-				if isProbe && r.refusals.has(key) {
-					_, err = io.WriteString(client, "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
-					return err
+				if isProbe {
+					if status := r.refusals.answer(key, start[:n]); status != "" {
+						_, err = io.WriteString(client, "HTTP/1.1 "+status+"\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+						return err
+					}
+				} else if key != 0 {
+					defer r.refusals.time(start[:n])()
 				}
 				server, err := net.Dial("tcp", RelayAddress)
 				if err != nil {
@@ -164,6 +168,9 @@ func (r *Relay) join(client, server net.Conn, request []byte, responding func(he
 		if bytes.Contains(head, []byte("\nX-Iwx-Cache: fetch\r")) {
 			body = io.LimitReader(server, LargestPage)
 			defer time.AfterFunc(fetchLimit, func() { server.Close() }).Stop()
+		}
+		if bytes.Contains(request, []byte("\nX-Iwx-Step: call\r")) {
+			head = judgeCall(head, response)
 		}
 		start, _ := response.Peek(response.Buffered())
 		if _, err = client.Write(append(head, start...)); err == nil {

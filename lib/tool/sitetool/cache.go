@@ -71,7 +71,7 @@ type cacheStatusVerb struct {
 // Run lists the hits and the commonest reasons for a miss. If a server does not answer, it is named, and the exit code is 3.
 func (v *cacheStatusVerb) Run(c *cli.Context, server *local.Server) error {
 	row, err := findCached(c, server, v.Domain)
-	if err != nil {
+	if err != nil && (row == nil || row.Suspended || !row.UsesVarnish()) { // Refusals are counted without a cache too.
 		return err
 	}
 	answers, missing, err := askCaches(c, server, unit.CacheRequest{Status: row.Key()}, v.Within)

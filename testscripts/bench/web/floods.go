@@ -162,6 +162,12 @@ func (v *reader) crawl(ctx context.Context, readme io.Writer) error {
 		return err
 	}
 	defer b.close()
+	// Without an address of its own, the browser would count as the CDN, which passes the shield.
+	_, err1 := b.call("Network.enable", map[string]any{})
+	_, err2 := b.call("Network.setExtraHTTPHeaders", map[string]any{"headers": map[string]string{"X-Forwarded-For": "203.0.113.9"}})
+	if err := errors.Join(err1, err2); err != nil {
+		return err
+	}
 	var group sync.WaitGroup
 	var answered, errorsOfOther, ofOther atomic.Int64
 	const sample = 3 * time.Second
