@@ -77,7 +77,7 @@ func freeText() map[string]string {
 		"iwx-backup":        "--path --from --to --at --until --folder --table --keep name",
 		"iwx-cluster-setup": "--name --manager --repository --at",
 		"iwx-dns":           "--ttl data adopt:zone",
-		"iwx-lb":            "--check-path --check-status --reason ban:network add:ip",
+		"iwx-lb":            "--check-path --check-status --reason --agent ban:network add:ip",
 		"iwx-mail":          "--quota --hourly --user --fingerprint --spf --mx --until --outside add:domain add:address new host[:port]",
 		"iwx-node":          "--ssh --address --reason add:name",
 		"iwx-queue":         "--rolling --umask --mode --check --reload --reason --grep",
