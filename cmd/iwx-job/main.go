@@ -8,4 +8,4 @@ import (
 	"iwx/lib/site/job"
 )
 
-func main() { os.Exit(job.Main(os.Args, os.Environ(), os.Stderr, time.Now)) }
+func main() { os.Exit(job.Main(os.Args, os.Stdin, os.Stdout, os.Stderr, time.Now)) }

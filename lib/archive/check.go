@@ -213,6 +213,9 @@ func (s *Site) check() (err error) {
 }
 
 func (s *Site) checkContent() error {
+	if _, err := crontab.Parse("own_crontab", s.OwnCrontab); s.OwnCrontab != "" && err != nil {
+		return err
+	}
 	if s.Docroot != "" && !IsDocroot(s.Docroot) {
 		return fmt.Errorf("docroot %.100q is not a directory in home, public_html or sites with only letters, digits and . _ + @ ~ - in its path", s.Docroot)
 	}

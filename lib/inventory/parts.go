@@ -57,7 +57,7 @@ func Parts() []Part {
 		},
 		{
 			Name: "cron jobs", Covered: described | Rollback,
-			Fields: []string{"site.UserSettings Crontab"},
+			Fields: []string{"site.UserSettings Crontab", "site.Settings OwnCrontab"},
 		},
 		{
 			Name: "SSH access", Covered: described | Clone,

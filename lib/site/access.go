@@ -8,7 +8,9 @@ import (
 )
 
 // UsesLocalhost reports whether Localhost makes a difference on a server.
-func (s *Site) UsesLocalhost() bool { return s.Localhost && (s.PHP != "" || s.Crontab != "") }
+func (s *Site) UsesLocalhost() bool {
+	return s.Localhost && (s.PHP != "" || s.Crontab != "" || s.OwnCrontab != "")
+}
 
 // AccessDigest is like Digest, for the fields Localhost and Password. A node with version 0.1 drops those, so
 // they are missing after its upgrade.

@@ -62,6 +62,7 @@ type Report struct {
 // Since FormatNames, they accept long database names and an OldHome in /chroot.
 // Since FormatSizes, a site can set its number of PHP workers and the size of its opcache.
 // Since FormatCache, it can have a page cache. Since FormatShield, it can have CacheRules, a LoginLimit and a Shield.
+// Since FormatPrograms, it can have its own crontab.
 const Format = FormatPrograms
 
 // The first Format with each of these abilities.
@@ -140,6 +141,9 @@ func Digest(specs []Spec) string {
 		}
 		if s.Crontab != "" {
 			fields = append(fields, s.Crontab)
+		}
+		if s.OwnCrontab != "" {
+			fields = append(fields, "own", s.OwnCrontab)
 		}
 		text, _ := json.Marshal(fields)
 		hash.Write(text)

@@ -57,8 +57,9 @@ func (t *tx) putHere(specs []site.Spec, webServer string) error {
 			}
 			continue
 		}
-		if err := t.exec(`INSERT INTO site_here (domain, server, spec) VALUES (?1, ?2, ?3) ON CONFLICT DO UPDATE SET server = ?2, spec = ?3`,
-			spec.Domain, webServer, jsonText{spec}); err != nil {
+		// An empty shared crontab puts a site that only has its own into the index site_here_crontab.
+		if err := t.exec(`INSERT INTO site_here (domain, server, spec) VALUES (?1, ?2, iif(?4, json_insert(?3, '$.crontab', ''), ?3))
+			ON CONFLICT DO UPDATE SET server = ?2, spec = excluded.spec`, spec.Domain, webServer, jsonText{spec}, spec.OwnCrontab != ""); err != nil {
 			return err
 		}
 	}

@@ -84,7 +84,7 @@ func TestProgramsRunThroughPackageCommand(t *testing.T) {
 		"lib/queue/attempt/shim":      "supervises a queued command",
 		"lib/local/held":              "hands the terminal and signals to iwx-queue run's command",
 		"lib/site/sandbox":            "starts a site's processes in their namespaces",
-		"lib/site/job":                "becomes a cron job",
+		"lib/site/job":                "runs a cron job",
 		"lib/site/unit/daemon.go":     "starts iwx-sited without systemd",
 		"lib/site/localhost":          "starts the database relay without systemd",
 		"lib/converge/nfs/release.go": "leaves an umount behind that hangs in the kernel",

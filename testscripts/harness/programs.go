@@ -90,7 +90,7 @@ type withHelpers struct{ m *testing.M }
 
 func (w withHelpers) Run() int {
 	// Site users run iwx-sited as their relay, so they must be able to reach it.
-	if err := errors.Join(testenv.Build(toolsDir(), "iwx-attempt", "iwx-sited"), openUp(toolsDir())); err != nil {
+	if err := errors.Join(testenv.Build(toolsDir(), "iwx-attempt", "iwx-job", "iwx-sited"), openUp(toolsDir())); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}

@@ -292,7 +292,7 @@ func (h *history) rollBack() {
 	after, changed := h.run(Request{Op: Rollback, Have: h.live, Want: then})
 	for _, at := range changed {
 		returns := (at.kind == Database || at.kind == DatabaseUser) && before[place{at.kind, at.name, ""}] == nil
-		h.require(returns || at.field == "crontab" || at.field == "grants" || at.field == "database" && before[at] == nil, "rolled back", at)
+		h.require(returns || at.field == "crontab" || at.field == "own_crontab" || at.field == "grants" || at.field == "database" && before[at] == nil, "rolled back", at)
 	}
 	h.require(after.Crontab == then.Crontab, "the crontab", after.Crontab)
 	for _, d := range then.Databases {

@@ -18,7 +18,6 @@ import (
 	"iwx/lib/cluster/pki"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
-	"iwx/lib/site"
 	"iwx/lib/site/weblog"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
@@ -80,7 +79,7 @@ type source struct {
 	complete    bool // all lines until the start have come
 	unreachable bool
 	reply       chan *cluster.LogPage // of the open call, nil if there is none; it yields nil if the node cannot be reached
-	php         *site.Site            // it is the PHP log of this site, not a server
+	user        *weblog.UserLog       // it is this log, not a server
 	failed      bool                  // it cannot read its log
 }
 
@@ -103,8 +102,10 @@ func Open(ctx context.Context, server *local.Server, request weblog.Request) (*R
 	return r, err
 }
 
-// AddPHP adds the PHP log of a site, to which all servers write, under the name "php".
-func (r *Reader) AddPHP(s *site.Site) { r.sources = append(r.sources, &source{name: "php", php: s}) }
+// Add adds a log to which all servers write. Its lines have this name in place of a server's.
+func (r *Reader) Add(name string, l weblog.UserLog) {
+	r.sources = append(r.sources, &source{name: name, user: &l})
+}
 
 // Close takes back the requests.
 func (r *Reader) Close() {
@@ -172,7 +173,7 @@ func (r *Reader) exchange() (lines []Line, err error) {
 			continue
 		}
 		request := r.first
-		request.PHP = s.php
+		request.User = s.user
 		if s.after != "" {
 			request.Lines, request.After = 0, s.after
 		}
@@ -188,7 +189,7 @@ func (r *Reader) exchange() (lines []Line, err error) {
 		if page != nil {
 			for _, line := range page.Lines {
 				// If the clock was set back, hiding too much is better than showing another customer's lines.
-				if s.php != nil || wait.Ago(time.UnixMilli(line.At), request.Since) == 0 {
+				if s.user != nil || request.Selects(line) && wait.Ago(time.UnixMilli(line.At), request.Since) == 0 {
 					lines = append(lines, Line{line, s.name})
 				}
 			}
@@ -209,6 +210,9 @@ func (r *Reader) exchange() (lines []Line, err error) {
 		now := r.Now()
 		if s.asked != "" && s.until.Sub(now) > cluster.OrderLasts/2 {
 			continue
+		}
+		if request.Errors && request.Lines > 0 { // Such a node does not filter its lines.
+			request.Lines = weblog.MaxLines
 		}
 		r.requests++
 		s.asked, s.until = fmt.Sprint(r.run, ".", r.requests), now.Add(cluster.OrderLasts)

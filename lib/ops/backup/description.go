@@ -66,7 +66,7 @@ func (r *Recovery) isTaken(s *site.Site, kind, name string) bool {
 	return (kind == reconcile.Database || kind == reconcile.DatabaseUser) && r.Store.CheckDatabaseFree(r.ctx, name, s.UID) != nil
 }
 
-// planRollback compares the account of a site with r.then. The plan re-creates r.returning, and may set the crontab.
+// planRollback compares the account of a site with r.then. The plan re-creates r.returning, and may set the crontabs.
 func (r *Recovery) planRollback(s *site.Site, crontab bool) (*plan.Account, error) {
 	catalog, err := accounts.Read(r.ctx, r.Server, s.User)
 	if err == nil {
@@ -77,8 +77,16 @@ func (r *Recovery) planRollback(s *site.Site, crontab bool) (*plan.Account, erro
 	}
 	have := catalog.Of(s.User)
 	have.KeepDomains(func(string) bool { return !r.partial })
-	p, err := reconcile.Make(reconcile.Request{Op: reconcile.Rollback, Have: have, Want: r.then, Spares: func(kind, name string) bool {
-		return kind == reconcile.User && !crontab || kind == reconcile.Database && !slices.Contains(r.returning, name) || r.isTaken(s, kind, name)
+	want := r.then.Copy()
+	for _, now := range have.Sites { // The crontab of a site is only rolled back with that site.
+		for i, then := range want.Sites {
+			if (then.Created.Equal(now.Created) || then.Domain == now.Domain) && (!crontab || !r.Account && now.Domain != s.Domain) {
+				want.Sites[i].OwnCrontab = now.OwnCrontab
+			}
+		}
+	}
+	p, err := reconcile.Make(reconcile.Request{Op: reconcile.Rollback, Have: have, Want: want, Spares: func(kind, name string) bool {
+		return kind == reconcile.User && !(crontab && r.Account) || kind == reconcile.Database && !slices.Contains(r.returning, name) || r.isTaken(s, kind, name)
 	}})
 	return &plan.Account{Plan: p, Before: catalog.Sites[s.User]}, err
 }
@@ -142,21 +150,40 @@ func (r *Recovery) deletedDatabase(s *site.Site, name string) (*site.Database, e
 	return nil, err
 }
 
-// settleAccount ends the rollback of a site. With r.Account, it rolls back the crontab, and keeps the current one in
-// the user's directory. It names whatever still differs from the snapshot.
+// replacedCrontabs returns the present text of the crontabs that a plan changes, by the prefix of a file name.
+func replacedCrontabs(a *plan.Account) map[string]string {
+	texts := map[string]string{}
+	if a.After.Crontab != a.Have.Crontab {
+		texts["crontab-"] = a.Have.Crontab
+	}
+	for _, s := range a.Have.Sites {
+		if a.After.Site(s.Domain).OwnCrontab != s.OwnCrontab {
+			texts["crontab-"+s.Domain+"-"] = s.OwnCrontab
+		}
+	}
+	return texts
+}
+
+// settleAccount ends the rollback of a site. It rolls back the site's own crontab, or with r.Account all of the user's,
+// and keeps the current ones in the user's directory. It names whatever still differs from the snapshot.
 func (r *Recovery) settleAccount(s *site.Site) error {
-	a, err := r.planRollback(s, r.Account)
+	a, err := r.planRollback(s, true)
 	switch {
-	case err != nil || a.After.Crontab == a.Have.Crontab:
+	case err != nil || len(replacedCrontabs(a)) == 0:
 	case r.DryRun:
 		r.Printf("would replace the crontab, and keep the current one\n")
 	default:
 		done := "rolled back the crontab of " + s.Domain
 		_, a, err = r.execute(func(*accounts.Executor) (*plan.Account, error) {
 			a, err := r.planRollback(s, true)
-			if err == nil && a.Have.Crontab != "" {
-				kept := r.onDisk(s.Dir, r.freeName(s, replacedPrefix+"crontab-", r.Now()))
-				done, err = done+"; the previous one is in "+kept, atomicfile.Write(kept, []byte(a.Have.Crontab), 0o600)
+			if err != nil {
+				return nil, err
+			}
+			for name, text := range replacedCrontabs(a) {
+				if err == nil && text != "" {
+					kept := r.onDisk(s.Dir, r.freeName(s, replacedPrefix+name, r.Now()))
+					done, err = done+"; the previous one is in "+kept, atomicfile.Write(kept, []byte(text), 0o600)
+				}
 			}
 			return a, err
 		})

@@ -106,6 +106,9 @@ func (r *run) makeCopy(e *Export, domain, id string) error {
 	if r.Crontab != "" && !r.moving {
 		r.Skip("the crontab is not copied, so that no job runs twice or acts on the original; to see it: iwx-site cron show %s", original.Domain)
 	}
+	if original.OwnCrontab != "" && !r.moving {
+		r.Skip("the site's own crontab is not copied; to see it: iwx-site cron show --own %s", original.Domain)
+	}
 	catalog, err := accounts.Read(r.ctx, r.server, r.as)
 	if err == nil {
 		err = catalog.AddPasswords(r.as)

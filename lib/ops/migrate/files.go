@@ -130,7 +130,7 @@ func (c *content) handOver(ctx context.Context, s *site.Site) (tops []string, er
 		}
 	}
 	files := c.staged(archive.FilesDir)
-	if err := errors.Join(os.Chown(files, 0, 0), os.Chmod(files, 0o711)); err != nil {
+	if err := errors.Join(os.Chown(files, 0, uid), os.Chmod(files, 0o751)); err != nil {
 		return nil, err
 	}
 	err = archive.WalkIn(c.stage, archive.FilesDir, func(in *os.Root, dir string, e fs.DirEntry) error {

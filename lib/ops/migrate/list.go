@@ -37,7 +37,7 @@ func (r *run) list() {
 		s := all[slices.IndexFunc(all, func(s *site.Site) bool { return slices.Contains(s.Names(), from.Domain) })]
 		r.result.Sites = append(r.result.Sites, s)
 		add("keep", "site", s.Domain, s.RelativeRoot(), when(s.PHP != "", "PHP "+s.PHP), when(s.Certificate != "", "certificate"),
-			when(s.Redirect != "", "redirects to "+s.Redirect), when(s.Suspended, "suspended"), when(s.Aliases != nil, "also "+strings.Join(s.Aliases, " ")))
+			when(s.OwnCrontab != "", "crontab"), when(s.Redirect != "", "redirects to "+s.Redirect), when(s.Suspended, "suspended"), when(s.Aliases != nil, "also "+strings.Join(s.Aliases, " ")))
 	}
 	for _, d := range r.Databases {
 		add("refresh", "database", d.Name)

@@ -24,17 +24,24 @@ import (
 // moves has the absolute paths of an account's files, by those that they had before.
 type moves map[string]string
 
-// move changes the paths in the account's settings from those of a tree to the directory to. It returns the moves.
-func (r *run) move(from ownership.Tree, to string) moves {
+// movesOf returns the moves from a tree to the directory to.
+func movesOf(from ownership.Tree, to string) moves {
 	m := moves{}
 	for old, dir := range from.Prefixes() {
-		m[old] = path.Join("/", r.server.Root, to, dir)
+		m[old] = path.Join("/", from.Root, to, dir)
 		m[strings.ReplaceAll(old, "/", `\/`)] = strings.ReplaceAll(m[old], "/", `\/`) // as in JSON
 	}
+	return m
+}
+
+// move changes the paths in the account's settings from those of a tree to the directory to. It returns the moves.
+func (r *run) move(from ownership.Tree, to string) moves {
+	m := movesOf(from, to)
 	apply := func(text string) string { return string(m.apply([]byte(text))) }
 	r.Crontab = apply(r.Crontab)
 	for i := range r.Sites {
 		r.Sites[i].PHPSettings = lists.Map(r.Sites[i].PHPSettings, apply)
+		r.Sites[i].OwnCrontab = apply(r.Sites[i].OwnCrontab)
 	}
 	return m
 }

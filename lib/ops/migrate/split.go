@@ -11,6 +11,7 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
+	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/state"
@@ -139,6 +140,7 @@ func (m *Importer) replaceWithClone(domain, provisional string, w await.Flags) e
 	moved.Password, moved.Origin, moved.Keys = "", "", moved.Keys[:0] // The old account's logins must not open the new one.
 	moved.AccountSuspended = row.AccountSuspended
 	moved.SetSuspended(clone.Suspended || row.OwnSettings().Suspended && !row.SuspendedForSplit)
+	moved.OwnCrontab = string(movesOf(ownership.Tree{Site: &row.Site, Root: m.server.Root}, moved.Dir).apply([]byte(row.OwnCrontab)))
 	kept := row.DocumentRoot()
 	if own := row.OwnDatabase(); own != nil { // Other sites may use it.
 		server, err := database.Open(m.ctx, m.server)
@@ -172,7 +174,10 @@ func (m *Importer) replaceWithClone(domain, provisional string, w await.Flags) e
 	}
 	sites.Verify(m.ctx, m.server, &moved)
 	sites.PauseDatabases(m.ctx, m.server, &staying)
-	m.server.Notef("account %s keeps the cron jobs, SSH keys, SFTP password and database users, and its copy of %s", staying.User, kept)
+	m.server.Notef("account %s keeps the shared crontab, SSH keys, SFTP password and database users, and its copy of %s", staying.User, kept)
+	if moved.OwnCrontab != "" {
+		m.server.Hint("check that the site's jobs need no files or logins of the old account: iwx-site cron show --own " + moved.Domain)
+	}
 	if moved.OwnSettings().Suspended {
 		m.server.Hint("the site is still suspended; to bring it online: iwx-site resume " + moved.Domain)
 	}

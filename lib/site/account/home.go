@@ -26,6 +26,7 @@ import (
 const (
 	parentMode = 0o711
 	dirMode    = 0o711
+	listedMode = 0o751 // with the user's group, so that SFTP clients can browse it
 	homeMode   = 0o700
 	rootMode   = 0o750 | unix.S_ISGID
 )
@@ -106,7 +107,7 @@ func (h Homes) Make(_ context.Context, s *site.Site) error {
 			return err
 		}
 	}
-	return dir.Chmod(dirMode)
+	return setModeAndOwner(dir, 0, int(s.UID), listedMode)
 }
 
 // makePHP makes the directories that PHP writes to, below the site's directory siteDir. Their parent is
@@ -130,7 +131,7 @@ func makePHP(siteDir *os.File, s *site.Site) error {
 			return err
 		}
 	}
-	return dir.Chmod(dirMode)
+	return setModeAndOwner(dir, 0, int(s.UID), listedMode)
 }
 
 // makeRootsDir opens or makes a directory of root's in the directory of a site. It renames anything else with that

@@ -24,7 +24,7 @@ func (h Homes) makeOwnRoot(userDir *os.File, s *site.Site) error {
 		return err
 	}
 	defer parent.Close()
-	if err := setModeAndOwner(parent, 0, int(s.UID), 0o751); err != nil { // the user can list it
+	if err := setModeAndOwner(parent, 0, int(s.UID), listedMode); err != nil {
 		return err
 	}
 	root, st, err := makeDir(parent, path.Base(s.OwnRoot()))

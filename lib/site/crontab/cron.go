@@ -1,8 +1,6 @@
 package crontab
 
 import (
-	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -24,7 +22,7 @@ type Cron struct {
 	Shell string // path of iwx-job(8)
 }
 
-const prefix = "iwx-" // of the names of the files; the user of the site follows
+const prefix = "iwx-" // of the names of the files; Source.ID follows
 
 func (c Cron) dir() string { return filepath.Join("/", c.Paths.Root, "etc/cron.d") }
 
@@ -38,19 +36,20 @@ func (c Cron) Runs() bool {
 	return err == nil && (p.Name == "cron" || p.Name == "crond")
 }
 
-// Put writes a file to /etc/cron.d for each site that has a crontab, and removes the other files of iwx
+// Put writes a file to /etc/cron.d for each crontab of the sites, and removes the other files of iwx
 // there. Sites that are suspended or Deleted get none. Repeating it is safe.
 func (c Cron) Put(specs []site.Spec) error {
 	texts, hasPHP := map[string]string{}, map[string]bool{}
 	var errs []error
 	for i := range specs {
-		if s := &specs[i]; s.Crontab != "" && !s.Suspended && !s.Deleted {
-			if texts[prefix+s.User] != "" && (s.PHP == "" || s.Additional && hasPHP[s.User]) {
-				continue // the sites of a user share a crontab, which gets the PHP of the first
+		for _, s := range Of(&specs[i].Site) {
+			name := prefix + s.ID()
+			// A shared crontab gets the PHP of the user's first site.
+			if s.Suspended || specs[i].Deleted || texts[name] != "" && (s.PHP == "" || s.Additional && hasPHP[name]) {
+				continue
 			}
-			hasPHP[s.User] = s.PHP != ""
 			text, err := c.render(s)
-			texts[prefix+s.User] = text
+			texts[name], hasPHP[name] = text, s.PHP != ""
 			errs = append(errs, err)
 		}
 	}
@@ -92,8 +91,8 @@ func (c Cron) Put(specs []site.Spec) error {
 // render returns the crontab of a site in the form of /etc/cron.d, where each job names its user. It sets
 // SHELL to iwx-job(8), which runs a job on one server only, and passes the lease, the real shell and the
 // job's name in variables.
-func (c Cron) render(s *site.Spec) (string, error) {
-	t, err := Parse("crontab of "+s.Domain, s.Crontab)
+func (c Cron) render(s Source) (string, error) {
+	t, err := s.Parse()
 	if err != nil {
 		return "", err
 	}
@@ -108,28 +107,20 @@ func (c Cron) render(s *site.Spec) (string, error) {
 	}
 	set("SHELL", c.Shell)
 	set(job.LeaseVar, c.Paths.JobLease)
-	for _, v := range localhost.CommandEnv(c.Paths, &s.Site, "/usr/bin:/bin:/usr/sbin:/sbin:/usr/local/bin") {
+	set(job.LogVar, s.Log(c.Paths.Root))
+	for _, v := range localhost.CommandEnv(c.Paths, s.Site, "/usr/bin:/bin:/usr/sbin:/sbin:/usr/local/bin") {
 		set(v[0], v[1])
 	}
-	variables, commands := map[string]string{}, map[string]bool{}
 	for _, line := range t.lines {
 		switch l := line.(type) {
 		case setting:
-			variables[l.name] = l.value
 			if l.name == "SHELL" {
 				l.name = job.ShellVar
 			}
 			set(l.name, l.value)
 		case Job:
-			// The name of a job, which is that of its lock, is a hash of its command. So it stays the same
-			// when variables are edited while the job runs. Only a repeated command has the variables in its
-			// hash too.
-			text := []byte(l.Command)
-			if commands[l.Command] {
-				text, _ = json.Marshal([]any{l.Command, variables}) // maps are sorted
-			}
-			commands[l.Command] = true
-			set(job.NameVar, fmt.Sprintf("%.8x", sha256.Sum256(text)))
+			set(job.NameVar, l.Name)
+			set(job.OverlapVar, map[bool]string{true: "yes", false: "no"}[l.Overlap])
 			fmt.Fprintf(&b, "%s %s %s\n", l.Schedule, s.User, l.Command)
 		}
 	}

@@ -26,6 +26,10 @@ const (
 type Job struct {
 	Schedule string // five fields, or a name: "*/5 * * * *", "@daily"
 	Command  string // with % as in crontab(5)
+
+	// Source.Parse sets these.
+	Overlap bool   // it starts even while it is still running
+	Name    string // of its lock and its result
 }
 
 // setting is a line of a crontab that sets a variable. It counts for the jobs after it.
@@ -119,7 +123,11 @@ func parseLine(line string) (any, error) {
 		if strings.Contains(s.value, `"`) && strings.Contains(s.value, "'") {
 			return nil, fmt.Errorf("the value of %s contains both single and double quotes", s.name)
 		}
-		if slices.Contains([]string{"LOGNAME", "USER", "CRON_TZ", job.LeaseVar, job.ShellVar, job.NameVar}, s.name) {
+		if s.name == job.OverlapVar {
+			if !slices.Contains([]string{"yes", "no", ""}, s.value) {
+				return nil, fmt.Errorf(`%s is %.30q, but must be yes, no, or "" for the default`, s.name, s.value)
+			}
+		} else if slices.Contains(append(job.Variables(), "LOGNAME", "USER", "CRON_TZ"), s.name) {
 			return nil, fmt.Errorf("%s cannot be set", s.name)
 		}
 		return s, nil
@@ -131,7 +139,7 @@ func parseLine(line string) (any, error) {
 	if strings.ContainsFunc(found[1], func(r rune) bool { return r > '~' }) {
 		return nil, fmt.Errorf("the schedule %+.60q contains a character that cron(8) does not accept", found[1])
 	}
-	j := Job{strings.Join(strings.Fields(found[1]), " "), found[2]}
+	j := Job{Schedule: strings.Join(strings.Fields(found[1]), " "), Command: found[2]}
 	if j.Schedule[0] == '@' {
 		if named()[j.Schedule] == "" {
 			return nil, fmt.Errorf("%.30s is not one of @hourly, @daily, @weekly, @monthly or @yearly", j.Schedule)

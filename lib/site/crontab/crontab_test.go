@@ -99,7 +99,7 @@ func crontabOf() string {
 func TestCronAcceptsCrontabs(t *testing.T) {
 	testenv.Need(t, "crontab")
 	c := Cron{Paths: host.At(""), Shell: "/usr/libexec/iwx/iwx-job"}
-	text, err := c.render(&site.Spec{Site: site.Site{Domain: "example.org", Account: site.Account{User: "example", UserSettings: site.UserSettings{Crontab: crontabOf()}}}})
+	text, err := c.render(Source{Site: &site.Site{Domain: "example.org", Account: site.Account{User: "example", UserSettings: site.UserSettings{Crontab: crontabOf()}}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +112,7 @@ func TestCronAcceptsCrontabs(t *testing.T) {
 
 // TestJobNames: jobs with the same command but different variables or input have different names.
 func TestJobNames(t *testing.T) {
-	text, err := Cron{}.render(&site.Spec{Site: site.Site{Account: site.Account{User: "u", UserSettings: site.UserSettings{Crontab: "@daily x\n@daily x%1\n@daily x%2\nA=1\n@daily x\nA=2\n@daily x\n@weekly x"}}}})
+	text, err := Cron{}.render(Source{Site: &site.Site{Account: site.Account{User: "u", UserSettings: site.UserSettings{Crontab: "@daily x\n@daily x%1\n@daily x%2\nA=1\n@daily x\nA=2\n@daily x\n@weekly x"}}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -180,7 +180,8 @@ func TestPut(t *testing.T) {
 	}
 	want := "# The jobs of site one.example. iwx-queued(8) writes this file on the server that runs them.\n" +
 		"SHELL=\"/usr/libexec/iwx/iwx-job\"\nIWX_LEASE=\"" + root + "/run/iwx-jobs/lease\"\n" +
-		"MAILTO=\"a@one.example\"\nIWX_SHELL=\"/bin/bash\"\nIWX_JOB=\"b5bea41b6c623f7c\"\n@daily one true\n"
+		"IWX_JOB_LOG=\"" + root + "/.iwx-jobs/one.log\"\n" +
+		"MAILTO=\"a@one.example\"\nIWX_SHELL=\"/bin/bash\"\nIWX_JOB=\"b5bea41b6c623f7c\"\nIWX_OVERLAP=\"no\"\n@daily one true\n"
 	if string(text) != want {
 		t.Errorf("%s\nwant %s", text, want)
 	}
@@ -191,7 +192,7 @@ func TestPut(t *testing.T) {
 // TestLocalhost: only the jobs of a site with Localhost get the PHP settings for it.
 func TestLocalhost(t *testing.T) {
 	for _, on := range []bool{false, true} {
-		text, err := Cron{Paths: host.At("")}.render(&site.Spec{Site: site.Site{Account: site.Account{User: "u", UserSettings: site.UserSettings{Crontab: "@daily php job.php"}, Localhost: on}}})
+		text, err := Cron{Paths: host.At("")}.render(Source{Site: &site.Site{Account: site.Account{User: "u", UserSettings: site.UserSettings{Crontab: "@daily php job.php"}, Localhost: on}}})
 		if err != nil || strings.Contains(text, "\nPHP_INI_SCAN_DIR=\":/etc/iwx-localhost\"\n") != on {
 			t.Errorf("%v: %v\n%s", on, err, text)
 		}
@@ -201,11 +202,56 @@ func TestLocalhost(t *testing.T) {
 // TestPHP: jobs find the site's PHP first, and add its settings to those for localhost.
 func TestPHP(t *testing.T) {
 	s := site.Site{Account: site.Account{User: "u", UserSettings: site.UserSettings{Crontab: "@daily php job.php"}, Localhost: true}, Settings: site.Settings{PHP: "8.1"}}
-	text, err := Cron{Paths: host.At("")}.render(&site.Spec{Site: s})
+	text, err := Cron{Paths: host.At("")}.render(Source{Site: &s})
 	dir := host.At("").SiteCLI(s.PHPService())
 	for _, want := range []string{"\nPATH=\"" + dir + ":/usr/bin:", "\nPHP_INI_SCAN_DIR=\":/etc/iwx-localhost:" + dir + "\"\n"} {
 		if err != nil || !strings.Contains(text, want) {
 			t.Errorf("%q is missing: %v\n%s", want, err, text)
 		}
+	}
+}
+
+func jobsOf(t *testing.T, own bool, text string) []Job {
+	t.Helper()
+	s := Source{&site.Site{}, own}
+	*s.Text() = text
+	table, err := s.Parse()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return table.Jobs()
+}
+
+// TestIdenticalLines checks that each line has a lock, and that the first two keep those of version 0.1.
+func TestIdenticalLines(t *testing.T) {
+	text := strings.Repeat("* * * * * true\n", 4)
+	jobs, names := append(jobsOf(t, false, text), jobsOf(t, true, text)...), map[string]bool{}
+	for _, j := range jobs {
+		names[j.Name] = true
+	}
+	if len(names) != 8 || jobs[0].Name != "b5bea41b6c623f7c" || jobs[1].Name != "b6521d366f9f7994" {
+		t.Errorf("got %v", jobs)
+	}
+}
+
+func TestOverlap(t *testing.T) {
+	for text, want := range map[string]bool{
+		"@daily php artisan schedule:run":                                true,
+		"@daily cd /app && php artisan schedule:run >> /dev/null 2>&1":   true,
+		"@daily bash -lc 'cd app; php artisan -q schedule:run' | logger": true,
+		"@daily php artisan queue:work --max-time=3600":                  false,
+		"@daily php artisan schedule:work":                               false,
+		"@daily php artisan schedule:run; php artisan queue:work":        false,
+		"@daily while true; do php artisan schedule:run; sleep 60; done": false,
+		"IWX_OVERLAP=no\n@daily php artisan schedule:run":                false,
+		"IWX_OVERLAP=yes\n@daily true":                                   true,
+		"IWX_OVERLAP=yes\nIWX_OVERLAP=\"\"\n@daily true":                 false,
+	} {
+		if got := jobsOf(t, false, text)[0].Overlap; got != want {
+			t.Errorf("%q: overlap is %v", text, got)
+		}
+	}
+	if _, err := Parse("", "IWX_OVERLAP=maybe\n@daily true"); err == nil {
+		t.Error("an invalid value was accepted")
 	}
 }

@@ -6,12 +6,17 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"iwx/lib/sys/panics"
 )
 
 // Variables that the crontabs set for this program. The job does not get them.
@@ -19,104 +24,156 @@ const (
 	LeaseVar = "IWX_LEASE" // path of the lease
 	ShellVar = "IWX_SHELL" // shell of the job; "" for /bin/sh
 	NameVar  = "IWX_JOB"   // name of the job's file in Dir
+
+	LogVar     = "IWX_JOB_LOG" // path of the crontab's log; the results are in the same directory
+	OverlapVar = "IWX_OVERLAP" // "yes" if the job starts even while it is still running
+	commandVar = "IWX_JOB_COMMAND"
 )
 
-// Dir is the directory in the user's home with a file for each job. It is the same on all servers.
+// Variables returns the names of the variables above.
+func Variables() []string {
+	return []string{LeaseVar, ShellVar, NameVar, LogVar, OverlapVar, commandVar}
+}
+
+// Dir is the directory in the user's home with the files of its jobs. It is the same on all servers.
 const Dir = ".iwx-jobs"
 
 const sendmail = "/usr/sbin/sendmail" // as cron(8) runs it
 
-// Main is iwx-job -c COMMAND, which cron(8) runs as its shell. It replaces this process with the real shell,
-// and so does not return if the job runs. It returns 0 if the job is skipped: this server has no lease, the
-// job still runs, or it was started in this minute already. Otherwise it returns the exit code of an error.
-func Main(args, environ []string, stderr io.Writer, now func() time.Time) int {
-	if len(args) != 3 || args[1] != "-c" {
+// Main is iwx-job -c COMMAND, which cron(8) runs as its shell. It returns the job's exit status, or 0 if the job is
+// skipped: this server has no lease, the job is still running, or it has already started in this minute.
+func Main(args []string, stdin *os.File, stdout, stderr io.Writer, now func() time.Time) (status int) {
+	var err error
+	switch command := os.Getenv(commandVar); {
+	case len(args) == 1 && command != "":
+		r := &run{command: command, name: os.Getenv(NameVar), log: os.Getenv(LogVar), now: now, began: now()}
+		if status, err = r.execute(stdin, stdout); err != nil {
+			r.finish("not started", err.Error())
+		}
+	case len(args) != 3 || args[1] != "-c":
 		fmt.Fprintln(stderr, "usage: iwx-job -c COMMAND\nhint: this program is run by cron(8); see iwx-job(8)")
 		return 2
+	case hasLease():
+		err = restart(args[2])
 	}
-	if err := start(args[2], environ, now); err != nil {
+	if err != nil {
 		fmt.Fprintf(stderr, "iwx-job: the job was not started: %v\n", err)
 		return 1
 	}
-	return 0
+	return status
 }
 
-// start replaces this process with a shell that runs command. It returns nil instead if the job must not run
-// now: this server lacks the lease to run jobs, the job still runs on any server, or it was started in this
-// minute already. environ has the variables of the crontab.
-func start(command string, environ []string, now func() time.Time) error {
-	get := func(name string) (value string, set bool) {
-		for _, v := range environ {
-			if value, set = strings.CutPrefix(v, name+"="); set {
-				return value, true
-			}
-		}
-		return "", false
-	}
-	lease, _ := get(LeaseVar)
-	if ReadLease(lease).Until == 0 {
-		return nil
-	}
+func hasLease() bool { return ReadLease(os.Getenv(LeaseVar)).Until > 0 }
 
-	joinSlice()
-
-	// Lock the file of the job, and write the minute to it: that in which cron started the job, since
-	// the share may take long to answer. The lock ends with the last process of the job, which inherits
-	// the file: it is opened without O_CLOEXEC.
-	minute := now().UTC().Format("2006-01-02T15:04Z\n")
-	home, _ := get("HOME")
-	name, _ := get(NameVar)
-	path := filepath.Join(home, Dir, name)
-	if err := os.Mkdir(filepath.Join(home, Dir), 0o700); err != nil && !errors.Is(err, os.ErrExist) {
+// restart executes this program again without arguments. Otherwise, a script that uses pgrep(1) to look for another
+// copy of itself would always find one.
+func restart(command string) error {
+	self, err := os.Executable()
+	if err != nil {
 		return err
 	}
-	fd, err := unix.Open(path, unix.O_RDWR|unix.O_CREAT, 0o600)
-	if err != nil {
-		return &os.PathError{Op: "open", Path: path, Err: err}
-	}
-	// flock(2) would not exclude jobs on the server that exports the home.
-	err = unix.FcntlFlock(uintptr(fd), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK})
-	if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EACCES) {
-		return nil // it still runs
-	}
-	last := make([]byte, len(minute))
-	if err == nil {
-		_, err = unix.Pread(fd, last, 0)
-	}
-	if err == nil && string(last) == minute {
-		return nil // it was started in this minute, perhaps on another server, whose clock may differ
-	}
-	if err == nil {
-		_, err = unix.Pwrite(fd, []byte(minute), 0)
-	}
-	if err != nil {
-		return &os.PathError{Op: "lock", Path: path, Err: err}
-	}
-
-	// The shell of the job is that of the crontab.
-	shell, _ := get(ShellVar)
-	shell = cmp.Or(shell, "/bin/sh")
-	argv := []string{shell, "-c", command}
-	environ = slices.DeleteFunc(slices.Clone(environ), func(v string) bool {
-		name, _, _ := strings.Cut(v, "=")
-		return slices.Contains([]string{LeaseVar, ShellVar, NameVar, "SHELL"}, name)
-	})
-	environ = append(environ, "SHELL="+shell)
+	joinSlice()
 
 	// cron(8) mails the output. If it cannot, or nobody has asked for that, the journal gets it.
-	_, mails := get("MAILTO")
-	user, _ := get("LOGNAME")
-	if !mails || unix.Access(sendmail, unix.X_OK) != nil {
+	argv := []string{self}
+	if _, mails := os.LookupEnv("MAILTO"); !mails || unix.Access(sendmail, unix.X_OK) != nil {
 		if unix.Access("/run/systemd/journal/stdout", unix.W_OK) == nil {
-			argv = append([]string{"/usr/bin/systemd-cat", "--identifier=" + user}, argv...)
+			argv = []string{"/usr/bin/systemd-cat", "--identifier=" + os.Getenv("LOGNAME"), self}
 		}
 	}
+	return &os.PathError{Op: "exec", Path: argv[0], Err: unix.Exec(argv[0], argv, append(os.Environ(), commandVar+"="+command))}
+}
 
-	// Check the lease again: it may have ended while the share was slow to answer.
-	if ReadLease(lease).Until == 0 {
-		return nil
+// run is one run of a job.
+type run struct {
+	command, name, log string
+	began              time.Time
+	now                func() time.Time
+	lastLine           atomic.Value // of the output, a string
+}
+
+// claim writes the current minute to the job's file, and locks it unless the job may overlap. It returns false if the
+// job must not start. Version 0.1 uses the file in the same way, so the two exclude each other.
+func (r *run) claim(f *os.File, result *Result) (bool, error) {
+	var err error
+	if os.Getenv(OverlapVar) != "yes" { // flock(2) would not exclude jobs on the server that exports the home.
+		err = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK})
 	}
-	return &os.PathError{Op: "exec", Path: argv[0], Err: unix.Exec(argv[0], argv, environ)}
+	minute := r.began.UTC().Format("2006-01-02T15:04Z\n")
+	last, readErr := io.ReadAll(io.LimitReader(f, int64(len(minute))))
+	switch {
+	case string(last) == minute: // Another server may have started it, if their clocks differ.
+		return false, nil
+	case errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EACCES):
+		if result.LastSkipped.Unix() <= result.Began.Unix() {
+			r.write(r.line(ErrorMark, "skipped until its previous run ends"))
+		}
+		result.Skipped, result.LastSkipped = result.Skipped+1, r.began
+		return false, nil
+	case err != nil || readErr != nil:
+		return false, &os.PathError{Op: "lock", Path: f.Name(), Err: cmp.Or(err, readErr)}
+	}
+	// The lease may have ended while the share was slow to answer.
+	if _, err = f.WriteAt([]byte(minute), 0); err != nil || !hasLease() {
+		return false, err
+	}
+	result.Began, result.State = r.began, running
+	return true, nil
+}
+
+// execute runs the job unless it is skipped, and returns its exit status. An error means that it could not start.
+func (r *run) execute(stdin *os.File, stdout io.Writer) (status int, err error) {
+	dir := filepath.Join(os.Getenv("HOME"), Dir)
+	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
+		return 0, err
+	}
+	lock, err := os.OpenFile(filepath.Join(dir, r.name), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return 0, err
+	}
+	defer r.openResult(unix.F_RDLCK, aliveByte).Close()
+	claimed := false
+	if r.update(func(result *Result) { claimed, err = r.claim(lock, result) }); !claimed {
+		return 0, err
+	}
+
+	output, input, err := os.Pipe()
+	if err != nil {
+		return 0, err
+	}
+	shell := cmp.Or(os.Getenv(ShellVar), "/bin/sh")
+	environ := slices.DeleteFunc(os.Environ(), func(v string) bool {
+		name, _, _ := strings.Cut(v, "=")
+		return name == "SHELL" || slices.Contains(Variables(), name)
+	})
+	// This process has to outlive the job, even if that signals its whole group or nobody reads the output.
+	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE, unix.SIGHUP, unix.SIGINT, unix.SIGTERM)
+	// The job inherits the lock, so that a worker which it leaves in the background is not started again.
+	job := &exec.Cmd{Path: shell, Args: []string{shell, "-c", r.command}, Env: append(environ, "SHELL="+shell),
+		Stdin: stdin, Stdout: input, Stderr: input, ExtraFiles: []*os.File{lock}}
+	if err := job.Start(); err != nil {
+		return 0, err
+	}
+	input.Close()
+	lock.Close()
+	copied := make(chan error, 1)
+	go func() {
+		copied <- panics.Catch(func() error { return r.copyOutput(stdout, output) })
+		close(copied)
+	}()
+
+	state := succeeded
+	if err := job.Wait(); err != nil {
+		state, status = err.Error(), job.ProcessState.ExitCode()
+	}
+	select {
+	case <-copied:
+	case <-time.After(time.Second): // A background process still has the pipe.
+	}
+	last, _ := r.lastLine.Load().(string)
+	r.finish(state, last)
+	<-copied
+	return status, nil
 }
 
 // jobsSocket is host.Paths.SiteJobs. Importing that package would double the size of this program.

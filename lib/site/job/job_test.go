@@ -15,12 +15,12 @@ import (
 
 // TestMain makes the test binary iwx-job if cron would run it as that. NOW is its time.
 func TestMain(m *testing.M) {
-	if os.Args[0] == "iwx-job" {
+	if os.Getenv(job.NameVar) != "" {
 		now := func() time.Time {
-			t, _ := time.Parse("15:04", os.Getenv("NOW"))
+			t, _ := time.Parse("2006 15:04", "2027 "+os.Getenv("NOW"))
 			return t
 		}
-		os.Exit(job.Main(os.Args, os.Environ(), os.Stderr, now))
+		os.Exit(job.Main(os.Args, os.Stdin, os.Stdout, os.Stderr, now))
 	}
 	os.Exit(m.Run())
 }
@@ -50,7 +50,8 @@ func (s *server) job(at, command string, env ...string) *exec.Cmd {
 	cmd := exec.CommandContext(s.Context(), "/proc/self/exe", "-c", command)
 	cmd.Args[0] = "iwx-job"
 	cmd.Dir = s.home
-	cmd.Env = append([]string{"NOW=" + at, "HOME=" + s.home, "LOGNAME=shop", "MAILTO=", "SHELL=/usr/libexec/iwx/iwx-job", job.NameVar + "=" + fmt.Sprintf("%x", command), job.LeaseVar + "=" + s.lease}, env...)
+	cmd.Env = append([]string{"NOW=" + at, "HOME=" + s.home, "LOGNAME=shop", job.LogVar + "=" + s.home + "/log",
+		"MAILTO=", "SHELL=/usr/libexec/iwx/iwx-job", job.NameVar + "=" + fmt.Sprintf("%x", command), job.LeaseVar + "=" + s.lease}, env...)
 	return cmd
 }
 
@@ -110,6 +111,7 @@ func TestJobIsStartedOnce(t *testing.T) {
 	s.want("while it runs", s.run("10:05", "echo begun; cat"), "")
 	s.want("another job", s.run("10:05", "echo other"), "other")
 	s.want("another job with the same command", s.run("10:05", "echo begun; cat", job.NameVar+"=x"), "begun")
+	s.want("its result", s.result("echo begun; cat"), "running, 1 skipped: ")
 	in.Close()
 	if err := long.Wait(); err != nil {
 		t.Fatal(err)
@@ -130,6 +132,53 @@ func TestJobEnvironment(t *testing.T) {
 // TestJobThatCannotStart: cron sends the error to the recipient of the output.
 func TestJobThatCannotStart(t *testing.T) {
 	s := newServer(t)
-	s.want("no shell", s.run("10:00", "echo ran", "IWX_SHELL=/none"), "iwx-job: the job was not started: exec /none: no such file or directory")
+	s.want("no shell", s.run("10:00", "echo ran", "IWX_SHELL=/none"), "iwx-job: the job was not started: fork/exec /none: no such file or directory")
 	s.want("no home", s.run("10:00", "echo ran", "HOME=/proc/none"), "iwx-job: the job was not started: mkdir /proc/none/.iwx-jobs: no such file or directory")
+}
+
+func (s *server) result(command string) string {
+	f, _ := os.Open(job.ResultFile(s.home+"/log", fmt.Sprintf("%x", command)))
+	defer f.Close()
+	r := job.ReadResult(f)
+	return fmt.Sprintf("%s, %d skipped: %s", r.State, r.Skipped, r.Output)
+}
+
+func TestResults(t *testing.T) {
+	s := newServer(t)
+	for command, want := range map[string]string{
+		"echo one; printf two >&2; exit 3":       "exit status 3, 0 skipped: two",
+		"kill -KILL $$":                          "signal: killed, 0 skipped: ",
+		"kill -KILL $PPID":                       "interrupted, 0 skipped: ",
+		"grep -c cmdline /proc/$PPID/cmdline; :": "ok, 0 skipped: 0",
+		"seq -f %0200g 30000; echo end":          "ok, 0 skipped: end",
+	} {
+		s.run("10:00", command)
+		s.want(command, s.result(command), want)
+	}
+	for _, name := range []string{"/log", "/log.1"} {
+		if info, err := os.Stat(s.home + name); err != nil || info.Size() > 5<<18 {
+			t.Errorf("%s is missing or too large: %v", name, err)
+		}
+	}
+	s.want("without a log", s.run("10:00", "echo ran", job.LogVar+"=/proc/none/log"), "ran")
+}
+
+// TestBackgroundWorker checks that a process which outlives its job holds back later runs, unless they may overlap.
+func TestBackgroundWorker(t *testing.T) {
+	s := newServer(t)
+	in, hold, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer hold.Close()
+	const command = "exec 4<&0; cat <&4 >/dev/null 2>&1 & echo ran"
+	first := s.job("10:00", command)
+	first.Stdin = in
+	if err := first.Run(); err != nil {
+		t.Fatal(err)
+	}
+	s.want("by default", s.run("10:01", command), "")
+	s.want("overlapping", s.run("10:02", command, job.OverlapVar+"=yes"), "ran")
+	s.want("in the same minute", s.run("10:02", command, job.OverlapVar+"=yes"), "")
+	s.want("result", s.result(command), "ok, 1 skipped: ran")
 }

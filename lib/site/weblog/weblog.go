@@ -22,7 +22,6 @@ import (
 	"syscall"
 	"time"
 
-	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
@@ -43,6 +42,10 @@ type Request struct {
 	Lines  int    `json:"lines,omitempty"` // the last ones in each log
 	After  string `json:"after,omitempty"` // instead: all lines after a page, its Next
 
+	// These select lines; see Selects. Nodes of version 0.1 ignore them.
+	From   int64 `json:"from,omitempty"` // Unix milliseconds
+	Errors bool  `json:"errors,omitempty"`
+
 	// Since hides the web servers' earlier lines. The manager applies it, so that it holds for older nodes too.
 	Since time.Time `json:"-"`
 
@@ -55,8 +58,25 @@ type Request struct {
 	// Usage asks for one line with the unit.Usage of the busiest sites instead, in JSON.
 	Usage bool `json:"usage,omitempty"`
 
-	// PHP asks for the PHP log of this site instead. It is on the share, so nodes are never asked for it.
-	PHP *site.Site `json:"-"`
+	// User asks for this log instead. It is on the share, so nodes are never asked for it.
+	User *UserLog `json:"-"`
+}
+
+var errorTime = input.Pattern(`^(\[|\d{4}/)`)
+
+// Selects reports whether a line matches From and Errors. A request is an error if its status is 500 or more.
+func (r *Request) Selects(l Line) bool {
+	switch {
+	case r.From != 0 && l.At < r.From:
+		return false
+	case !r.Errors:
+		return true
+	case r.User != nil:
+		_, message, _ := strings.Cut(l.Text, "] ")
+		return strings.HasPrefix(message, r.User.ErrorMark)
+	}
+	status, _, isRequest := answerOf([]byte(l.Text))
+	return !isRequest || string(status) >= "500" || errorTime().MatchString(l.Text)
 }
 
 // MailSearch selects the mail of an address or a domain; see mailserver.NewSearch.
@@ -166,11 +186,16 @@ func Read(ctx context.Context, root string, r Request) (*Page, error) {
 		errorLog := filepath.Join("/", root, web.ErrorLog)
 		logs = append(logs, log{path: filepath.Join(filepath.Dir(errorLog), Name), parse: parseRequest}, log{path: errorLog, parse: parseError})
 	}
-	if r.PHP != nil {
-		logs, r.Domain = []log{phpLog(root, r.PHP)}, ""
+	if r.User != nil {
+		logs, r.Domain = []log{r.User.log()}, ""
 	}
 	page, size := &Page{}, 0
 	for _, l := range logs {
+		parse := l.parse
+		l.parse = func(text, domain string) (Line, bool) {
+			line, ours := parse(text, domain)
+			return line, ours && r.Selects(line)
+		}
 		from := positions[l.path] // zero for a new log
 		var err error
 		if r.After == "" {

@@ -1,9 +1,11 @@
 package sitetool
 
 import (
+	"slices"
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/cluster"
 	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
@@ -12,12 +14,14 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/crontab"
 	"iwx/lib/site/job"
+	"iwx/lib/site/weblog"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 type cronVerbs struct {
-	List   cronListVerb   `cmd:"" journal:"no" help:"List cron jobs, with the time and server of their next run."`
+	List   cronListVerb   `cmd:"" journal:"no" help:"List cron jobs, with their next run and last result."`
 	Set    cronSetVerb    `cmd:"" help:"Replace a site's crontab."`
 	Show   cronShowVerb   `cmd:"" journal:"no" help:"Print a site's crontab."`
 	Delete cronDeleteVerb `cmd:"" help:"Delete a site's crontab."`
@@ -31,7 +35,8 @@ type cronListVerb struct {
 // siteJob is a job of a site.
 type siteJob struct {
 	crontab.Job
-	site   *site.Site
+	site   crontab.Source
+	last   job.Result
 	next   time.Time // zero: never
 	server string    // "": none
 }
@@ -54,7 +59,7 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		rows = append(rows[:0], *one)
 	}
-	members, err := server.Store.Members(c)
+	members, err := server.Store.Statuses(c)
 	if err != nil {
 		return err
 	}
@@ -65,24 +70,32 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 	jobServer := names[job.ReadLease(server.JobServer).Server]
 
 	var jobs []siteJob
-	listed := map[uint32]bool{} // the sites of a user share its crontab
+	listed := map[string]bool{} // the sites of a user share a crontab
 	for i := range rows {
-		s := &rows[i]
-		if s.Crontab == "" || s.Deleted || listed[s.UID] {
-			continue
-		}
-		listed[s.UID] = true
-		t, err := crontab.Parse("crontab of "+s.Domain, s.Crontab)
-		if err != nil {
-			return err
-		}
-		for _, j := range t.Jobs() {
-			one := siteJob{Job: j, site: &s.Site}
-			if active[s.UID] {
-				one.next, one.server = j.Next(c.Now().Local()), jobServer
+		for _, s := range crontab.Of(&rows[i].Site) {
+			if rows[i].Deleted || listed[s.ID()] {
+				continue
 			}
-			jobs = append(jobs, one)
+			listed[s.ID()] = true
+			t, err := s.Parse()
+			if err != nil {
+				return err
+			}
+			for _, j := range t.Jobs() {
+				one := siteJob{Job: j, site: s}
+				if f, err := weblog.OpenOwned(job.ResultFile(s.Log(server.Root), j.Name), s.UID); err == nil {
+					one.last = job.ReadResult(f)
+					f.Close()
+				}
+				if active[s.UID] && !(s.Own && s.Suspended) {
+					one.next, one.server = j.Next(c.Now().Local()), jobServer
+				}
+				jobs = append(jobs, one)
+			}
 		}
+	}
+	if len(jobs) > 0 && slices.ContainsFunc(members, func(n cluster.Node) bool { return n.Name == jobServer && n.Status.SiteFormat < site.FormatPrograms }) {
+		c.Warnf("until iwx is upgraded on %s, only shared crontabs run, without results or overlapping runs", jobServer)
 	}
 	if len(jobs) > 0 && jobServer == "" && !server.WarnIfDown("no cron jobs will run") {
 		c.Warnf("no server is currently running the cron jobs")
@@ -95,13 +108,26 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 		{Name: "next", Value: func(j siteJob) any { return cli.Date(j.next) }},
 		{Name: "server", Value: func(j siteJob) any { return j.server }},
 		{Name: "command", Value: func(j siteJob) any { return j.Command }, Truncate: true},
+		{Name: "result", Value: func(j siteJob) any { return j.last.State }},
+		{Name: "skipped", Value: func(j siteJob) any { return j.last.Skipped }},
+		{Name: "crontab", Value: func(j siteJob) any { return map[bool]string{true: "own", false: "shared"}[j.site.Own] }},
+		{Name: "last_run", Detail: true, Value: func(j siteJob) any { return cli.Date(j.last.Began) }},
+		{Name: "last_skipped", Detail: true, Value: func(j siteJob) any { return cli.Date(j.last.LastSkipped) }},
+		{Name: "output", Detail: true, Value: func(j siteJob) any { return j.last.Output }},
+		{Name: "overlap", Detail: true, Value: func(j siteJob) any { return j.Overlap }},
 	}}.Write(c, v.Output, jobs)
+}
+
+// crontabFlags select a crontab.
+type crontabFlags struct {
+	Own    bool   `help:"Use the site's own crontab instead of the one that its user's sites share."`
+	Domain string `arg:"" complete:"site" help:"The site's domain name."`
 }
 
 type cronSetVerb struct {
 	await.Flags
-	Domain string `arg:"" complete:"site" help:"The site's domain name."`
-	File   string `arg:"" complete:"file" help:"Crontab file, or - for standard input."`
+	crontabFlags
+	File string `arg:"" complete:"file" help:"Crontab file, or - for standard input."`
 }
 
 // Run gives the site the crontab. An invalid crontab changes nothing.
@@ -120,11 +146,11 @@ func (v *cronSetVerb) Run(c *cli.Context, server *local.Server) error {
 	for _, warning := range warnings {
 		c.Warnf("%s", warning)
 	}
-	return setCrontab(c, server, v.Domain, string(text), "changed the crontab of", v.Flags)
+	return v.replace(c, server, string(text), "changed the crontab of", v.Flags)
 }
 
 type cronShowVerb struct {
-	Domain string `arg:"" complete:"site" help:"The site's domain name."`
+	crontabFlags
 }
 
 // Run prints the crontab as it was given.
@@ -133,37 +159,76 @@ func (v *cronShowVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	if row.Crontab == "" {
-		return fault.Hint(fault.New(fault.Failed, "site %s has no crontab", row.Domain), "iwx-site cron set %s FILE", row.Domain)
+	if text := *(crontab.Source{Site: &row.Site, Own: v.Own}).Text(); text != "" {
+		return c.PrintFile(text)
 	}
-	return c.PrintFile(row.Crontab)
+	switch {
+	case v.Own:
+		return fault.Hint(fault.New(fault.Failed, "site %s has no crontab of its own", row.Domain), "iwx-site cron set --own %s FILE", row.Domain)
+	case row.OwnCrontab != "":
+		return fault.Hint(fault.New(fault.Failed, "site %s has no shared crontab", row.Domain), "iwx-site cron show --own %s", row.Domain)
+	}
+	return fault.Hint(fault.New(fault.Failed, "site %s has no crontab", row.Domain), "iwx-site cron set %s FILE", row.Domain)
 }
 
 type cronDeleteVerb struct {
 	cli.Yes
 	await.Flags
-	Domain string `arg:"" complete:"site" help:"The site's domain name."`
+	crontabFlags
 }
 
 // Run deletes the crontab. Repeating it is no error.
 func (v *cronDeleteVerb) Run(c *cli.Context, server *local.Server) error {
-	return setCrontab(c, server, v.Domain, "", "deleted the crontab of", v.Flags)
+	return v.replace(c, server, "", "deleted the crontab of", v.Flags)
 }
 
-// setCrontab replaces the crontab of the site called name with text; "" deletes it. done begins the message.
+// replace replaces the crontab with text, and names the jobs that this removes; "" deletes it. done begins the message.
 // It does not render the virtual host again, so a changed template is not applied.
-func setCrontab(c *cli.Context, server *local.Server, name, text, done string, w await.Flags) error {
-	editor, row, err := cascade.LockSite(c, server, name)
+func (v *crontabFlags) replace(c *cli.Context, server *local.Server, text, done string, w await.Flags) error {
+	editor, row, err := cascade.LockSite(c, server, v.Domain)
 	if err != nil {
 		return err
 	}
-	if row.Crontab == text {
+	defer editor.Unlock()
+	spec := row.Spec
+	source, other := crontab.Source{Site: &spec.Site, Own: v.Own}, crontab.Source{Site: &spec.Site, Own: !v.Own}
+	if text == "" && *other.Text() != "" {
+		c.Notef("note: the jobs in the site's other crontab remain: iwx-site cron list %s", row.Domain)
+	}
+	if *source.Text() == text {
 		c.Notef("the crontab of %s is already up to date; nothing changed", row.Domain)
 		return cascade.Unchanged(c, editor, w, row.Domain)
 	}
-	spec := row.Spec
-	spec.Crontab = text
+	removed, others := jobLines(source), jobLines(other)
+	*source.Text() = text
+	for _, line := range jobLines(source) {
+		if i := slices.Index(removed, line); i >= 0 {
+			removed = slices.Delete(removed, i, i+1)
+		}
+		if slices.Contains(others, line) {
+			c.Warnf("this job is in both the site's own crontab and the shared one, so it runs twice: %s", line)
+		}
+	}
 	ch := &sites.Change{}
 	ch.Specs = []site.Spec{spec}
-	return cascade.Apply(c, editor, ch, done+" "+row.Domain, w)
+	seq, err := cascade.Commit(c, editor, ch, done+" "+row.Domain, w)
+	if err != nil {
+		return err
+	}
+	for _, line := range removed {
+		c.Notef("removed job: %s", line)
+	}
+	if all, _ := sites.OfUser(c, server, &row.Site); len(all) > 1 && len(removed) > 0 && !v.Own {
+		c.Hint("all sites of user " + row.User + " share this crontab; for one site alone, use --own")
+	}
+	return cascade.Await(c, editor, seq, w)
+}
+
+// jobLines returns the jobs of a crontab as text. An invalid crontab has none, so that it can still be replaced.
+func jobLines(s crontab.Source) []string {
+	t, err := s.Parse()
+	if err != nil {
+		return nil
+	}
+	return lists.Map(t.Jobs(), func(j crontab.Job) string { return j.Schedule + " " + j.Command })
 }

@@ -251,7 +251,7 @@ func (r *run) split() {
 		failf("the suspension of %s has changed", s.name)
 	}
 	for f, value := range before {
-		if f.user == s.user && mail.Domain(f.name) == s.name && (f.kind != "sites" || f.field == "aliases") {
+		if f.user == s.user && mail.Domain(f.name) == s.name && (f.kind != "sites" || f.field == "aliases" || f.field == "own_crontab") {
 			r.expect(fact{moved.user, f.kind, f.name, ""}, f.field, value)
 		}
 	}
@@ -325,10 +325,11 @@ func (r *run) rollBack() {
 			want = r.snapshot
 			then = *lists.Find(want.parts(s.user, "sites"), func(s fact) bool { return want.databaseOf(s) == d })
 		}
+		r.expect(now, "own_crontab", want.get(then, "own_crontab"))
 		r.expect(now, "data", want.get(then, "data"))
 		r.expect(d, "data", want.get(d, "data"))
 	}
-	r.checkBack(before, "data", "databases", "database_users", "crontab")
+	r.checkBack(before, "data", "databases", "database_users", "crontab", "own_crontab")
 }
 
 func (r *run) exportAndImport() {

@@ -122,6 +122,9 @@ func settingsWith(ctx context.Context, server *local.Server, gone *site.Site) (p
 		server.Warnf("other sites may still lead to the old address: %s", err)
 	}
 	for _, s := range list {
+		if names.MatchString(s.OwnCrontab) {
+			places = append(places, "the crontab of site "+s.Domain)
+		}
 		if names.MatchString(s.Redirect + s.Proxy) {
 			places = append(places, "the target of site "+s.Domain)
 		}

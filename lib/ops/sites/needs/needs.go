@@ -43,6 +43,7 @@ type needs struct {
 	extended string               // a site with PHP settings that need site.FormatPrograms, "" for none
 	wild     string               // a site with a wildcard as alias, "" for none
 
+	crontab   string // a site with its own crontab, "" for none
 	localhost string // a site that reaches database.server as localhost, "" for none
 	names     string // a site that needs site.FormatNames, "" for none
 }
@@ -93,6 +94,9 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 		if spec.ExtendsPHP() {
 			need.extended = spec.Domain
 		}
+		if spec.OwnCrontab != "" && !spec.Suspended {
+			need.crontab = spec.Domain
+		}
 		if spec.UsesLocalhost() && server.Config.Database.Server != "" {
 			need.localhost = spec.Domain
 		}
@@ -142,6 +146,8 @@ func (need *needs) checkOwn(n *cluster.Node) error {
 	switch {
 	case need.shared != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatShared:
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support several sites per user", need.shared, n.Name), "install this version on %s", n.Name)
+	case need.crontab != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatPrograms:
+		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support a crontab per site", need.crontab, n.Name), "install this version on %s", n.Name)
 	case need.names != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatNames:
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx supports neither long database names nor an old home in /chroot", need.names, n.Name), "install this version on %s", n.Name)
 	case need.sized != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatSizes:
