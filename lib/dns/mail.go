@@ -53,7 +53,10 @@ func (z *Zone) MailRecords(cluster *Defaults, d MailDomain) []Set {
 	if d.DKIM != "" {
 		add(d.Selector+"._domainkey.", "TXT", Quote(d.DKIM))
 	}
-	add("_dmarc.", "TXT", `"v=DMARC1; p=none"`) // Google and Yahoo require one.
+	// Google and Yahoo require a policy. A subdomain inherits the administrator's, which one of its own would weaken.
+	if d.Name == z.Name || !slices.ContainsFunc(z.Sets, func(s Set) bool { return s.Name == "_dmarc" && len(s.Data) > 0 }) {
+		add("_dmarc.", "TXT", `"v=DMARC1; p=none"`)
+	}
 	if receives {
 		add("_imaps._tcp.", "SRV", "0 1 993 mail."+d.Name+".")       // RFC 6186
 		add("_submissions._tcp.", "SRV", "0 1 465 mail."+d.Name+".") // RFC 8314
@@ -69,6 +72,14 @@ func (z *Zone) addMail(l *sets, cluster *Defaults) {
 		}
 	}
 	for _, d := range lists.Filter(z.Mail, func(d MailDomain) bool { return !d.Copied }) {
+		// An MX record may name the domain itself, as cPanel's do. It then needs an address even without a site.
+		name := z.Relative(d.Name)
+		isItself := func(data string) bool { return Target(data) == d.Name }
+		setsAddress := func(s Set) bool { return s.Name == name && isAddress(s.Type) && !s.Follows }
+		if !d.SendOnly && slices.ContainsFunc(findSet(z.Sets, Key{name, "MX"}).Data, isItself) &&
+			!slices.ContainsFunc(slices.Concat(l.list, z.Sets), setsAddress) {
+			l.addAddresses(name, cluster.Mail)
+		}
 		// Nothing may refer to the mail server's name while that leads to another host.
 		d.SendOnly = d.SendOnly || z.ForeignMailHost(cluster, d) != nil
 		for _, set := range z.MailRecords(cluster, d) {

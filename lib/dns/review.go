@@ -27,7 +27,7 @@ const (
 
 // Review returns the findings for one of the zones. It follows names into the others, but asks no name server.
 func (x Index) Review(z *Zone, cluster *Defaults) (found []Finding) {
-	if z.Mail == nil && !slices.ContainsFunc(z.Sets, func(s Set) bool { return s.Type == "MX" || s.Type == "NS" || isAddress(s.Type) && !z.Imported }) {
+	if z.Mail == nil && !slices.ContainsFunc(z.Sets, func(s Set) bool { return s.Type == "MX" || s.Type == "NS" || isAddress(s.Type) }) {
 		return nil
 	}
 	generated, err := z.defaults(cluster)
@@ -63,8 +63,9 @@ func (x Index) Review(z *Zone, cluster *Defaults) (found []Finding) {
 			}
 		}
 	}
+	sites := lists.Set(z.SiteNames())
 	for _, own := range z.Sets {
-		if isAddress(own.Type) && !own.Follows && !z.Imported && lookupSet(generated, own.Key()) != nil {
+		if isAddress(own.Type) && !own.Follows && (z.Imported && sites[own.Name] || !z.Imported && lookupSet(generated, own.Key()) != nil) {
 			if others := slices.DeleteFunc(slices.Clone(findSet(served, own.Key()).Data), cluster.has); len(others) > 0 {
 				name := fullName(own.Name, z.Name)
 				detail := fmt.Sprintf("%s is pinned to %s, which the cluster does not have", name, strings.Join(others, " "))
@@ -92,6 +93,9 @@ func (x Index) reaches(host string, seen map[string]bool) bool {
 }
 
 func (z *Zone) resetHint(key Key) string {
+	if z.Imported && isAddress(key.Type) { // The site may still be at its former host, along with its mail.
+		return fmt.Sprintf("when the site is ready here: iwx-dns point %s %s", z.Name, key.Name)
+	}
 	return fmt.Sprintf("to follow the cluster again: iwx-dns reset %s %s %s", z.Name, key.Name, key.Type)
 }
 
@@ -114,6 +118,9 @@ func (z *Zone) reviewRoute(cluster *Defaults, d MailDomain, served []Set, arrive
 	case foreign != nil && len(without(preferred, d.MX())) == 0 && len(here) == 0:
 		f.Detail = "these records still point elsewhere: " + strings.Join(z.Lines(foreign), ", ")
 		f.Hint = "when the mailboxes are ready: iwx-dns point " + z.Name + " --mail"
+	case len(mx) == 0 && lookupSet(served, Key{z.Relative(d.Name), "CNAME"}) != nil:
+		f.Detail = d.Name + " has mailboxes here, but as a CNAME it gets its mail wherever its target does"
+		f.Hint = z.resetHint(Key{z.Relative(d.Name), "CNAME"})
 	case len(mx) == 0:
 		f.Detail, f.Hint = d.Name+" has mailboxes here, but no MX record", add
 	case len(preferred) > 0:
@@ -144,7 +151,11 @@ func (z *Zone) reviewMail(cluster *Defaults, d MailDomain, served []Set) (found 
 			found = append(found, Finding{Broken, d.Name, name + " has another key than the one that signs the mail", add})
 		case kind == spf && len(cluster.missingTerms(has[0])) > 0:
 			detail := fmt.Sprintf("the SPF record of %s may not allow this cluster: add %s to it", name, strings.Join(cluster.missingTerms(has[0]), " "))
-			found = append(found, Finding{StaleMail, d.Name, detail, "iwx-dns list " + z.Name})
+			replace := fmt.Sprintf("iwx-dns delete %s %s TXT '%s'", z.Name, want.Name, strings.ReplaceAll(has[0], "'", `'\''`))
+			if d.Copied {
+				replace = add + " && " + replace
+			}
+			found = append(found, Finding{StaleMail, d.Name, detail, "if nobody else sends for it, use the generated record: " + replace})
 		case d.Copied && isAddress(want.Type) && len(without(has, want.Data...)) > 0:
 			detail := fmt.Sprintf("%s has the address %s instead of %s", name, strings.Join(has, " "), strings.Join(want.Data, " "))
 			found = append(found, Finding{StaleMail, d.Name, detail, add + " && iwx-dns reset " + z.Name + " " + want.Name + " " + want.Type})

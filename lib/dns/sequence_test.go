@@ -167,3 +167,43 @@ func TestCopiedRecords(t *testing.T) {
 		}
 	}
 }
+
+func TestSubdomainInheritsTheAdministratorsDMARC(t *testing.T) {
+	w := newWorld(t, false)
+	w.zone.Mail = []dns.MailDomain{{Name: "news.example.org"}}
+	const weak = `_dmarc.news.example.org TXT "v=DMARC1; p=none"`
+	before := w.served()
+	w.run(`add _dmarc TXT "v=DMARC1; p=reject"`)
+	if !slices.Contains(before, weak) || slices.Contains(w.served(), weak) {
+		t.Errorf("before: %q\nafter: %q", before, w.served())
+	}
+}
+
+func TestDomainThatIsItsOwnMXKeepsAnAddress(t *testing.T) {
+	w := newWorld(t, true)
+	w.run("move 198.51.100.200")
+	w.run("add @ MX 0 example.org.")
+	w.run("mail")
+	w.zone.IsSite = false
+	if !slices.Contains(w.served(), "example.org A 198.51.100.200") || w.findings() != "[]" {
+		t.Error(w.served(), w.findings())
+	}
+}
+
+func TestImportedRecordsGoStale(t *testing.T) {
+	w := newWorld(t, true)
+	w.zone.Sets = []dns.Set{
+		{Name: "@", Type: "A", Data: []string{"198.51.100.200"}},
+		{Name: "@", Type: "TXT", Data: []string{`"v=spf1 ip4:198.51.100.200 ~all"`}},
+	}
+	w.run("move 198.51.100.200")
+	if w.run("mail"); w.findings() != "[]" {
+		t.Error(w.findings())
+	}
+	w.run("move 198.51.100.201")
+	for _, want := range []string{"iwx-dns point example.org @", `iwx-dns delete example.org @ TXT '"v=spf1 ip4:198.51.100.200 ~all"'`} {
+		if !strings.Contains(w.findings(), want) {
+			t.Errorf("%s lacks %s", w.findings(), want)
+		}
+	}
+}

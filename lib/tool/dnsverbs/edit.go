@@ -159,7 +159,8 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 		c.Notef("%s %s", done, phrase(r, zone.Name))
 	}
 	removed := z.Report(zone, before, lists.Map(changed, func(r dns.Record) string { return phrase(r, zone.Name) })...)
-	if done == "added" && slices.ContainsFunc(removed, func(line string) bool { return strings.Contains(line, ` TXT "v=spf1`) }) {
+	addedSPF := done == "added" && slices.ContainsFunc(changed, func(r dns.Record) bool { return dns.IsSPF(r.Data) })
+	if addedSPF && slices.ContainsFunc(removed, func(line string) bool { return strings.Contains(line, ` TXT "v=spf1`) }) {
 		c.Warnf("a name can have only one SPF record, so yours replaces the generated one")
 	}
 	return warnOfMistakes(c, z, zone, before, changed[0])
@@ -250,7 +251,7 @@ func warnOfMistakes(c *cli.Context, z *dnsops.Zones, zone *dns.Zone, before []dn
 	if len(warnings) > 0 {
 		c.Notef("hint: iwx-dns list %s", zone.Name)
 	}
-	if err == nil && (changed.Type == "MX" || changed.Type == "NS" || dns.IsSPF(changed.Data)) {
+	if err == nil && (changed.Type == "MX" || changed.Type == "NS" || changed.Type == "CNAME" && zone.Mail != nil || dns.IsSPF(changed.Data)) {
 		err = dnsops.Warn(c, z.Server, phrase(dns.Record{Key: dns.Key{Name: changed.Name}}, zone.Name))
 	}
 	return err

@@ -41,6 +41,9 @@ func (m *mailboxes) publishRecords(c *cli.Context, change *dnsops.MailChange, d 
 		c.Notef("note: the internet cannot reach %s; behind NAT, set cluster.public_addresses and run this again, see iwx-network(7)", human.JoinAtMost(private, 4))
 	}
 	mailcheck.WarnOfUnknownBackups(m.Server, change.Defaults)
+	if d.SendOnly && mx != nil {
+		c.Notef("note: the generated SPF and DKIM records do not cover mail that the provider sends; add those that it asks for")
+	}
 	if change.Zone != nil {
 		return change.Finish(c)
 	}
