@@ -99,12 +99,8 @@ type balancing struct{ *client.Balancing }
 
 // Change changes the settings, and says so if that moves the addresses in the zones.
 func (b *balancing) Change(ctx context.Context, change func(*lb.Setup) error) error {
-	before := dnsops.Addresses(ctx, b.Server)
-	err := b.Balancing.Change(ctx, change)
-	if after := dnsops.Addresses(ctx, b.Server); after != before && after != "" {
-		b.Notef("the zones now point %s; to find records that do not follow: iwx-dns check", after)
-	}
-	return err
+	defer dnsops.ReportFacts(ctx, b.Server, dnsops.Facts(ctx, b.Server))
+	return b.Balancing.Change(ctx, change)
 }
 
 // open opens this server, which has to be the manager.

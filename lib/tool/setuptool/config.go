@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
+	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
@@ -121,7 +122,18 @@ func configure(c *cli.Context, changes []setup.Change, dryRun bool) error {
 	if err != nil {
 		return err
 	}
-	return here.Configure(changes, dryRun)
+	manager, err := local.OpenManager(c, "")
+	if err != nil { // Only a manager has zones to report on.
+		return here.Configure(changes, dryRun)
+	}
+	before := dnsops.Facts(c, manager)
+	if err = here.Configure(changes, dryRun); err != nil {
+		return err
+	}
+	if manager.Config, err = conf.Load(c, manager.Paths.Config); err == nil {
+		dnsops.ReportFacts(c, manager, before)
+	}
+	return err
 }
 
 type configListVerb struct {
