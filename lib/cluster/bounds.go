@@ -219,7 +219,7 @@ func (b *bounds) status(s *Status) {
 		b.names("digest of the sites", r.Digest, r.Access)
 		b.texts(&r.Error)
 		b.texts(&r.NoOwnApache)
-		for _, list := range [][]site.Drift{r.Drifts, r.Busy, r.Limited, r.Failing} {
+		for _, list := range [][]site.Drift{r.Drifts, r.Busy, r.Crowded, r.Limited, r.Failing} {
 			b.length("faults of sites", len(list), site.MaxDrifts)
 			for i := range list {
 				b.texts(&list[i].Domain, &list[i].Description)

@@ -60,6 +60,14 @@ func Parts() []Part {
 			Fields: []string{"site.UserSettings Crontab", "site.Settings OwnCrontab"},
 		},
 		{
+			Name: "programs", Covered: described | Clone | Rollback,
+			Fields: []string{"site.Settings Programs", "site.Program Name Command Directory Web Copies StopTimeout"},
+		},
+		{
+			Name: "programs", Covered: described | Clone, // A rollback neither starts nor stops a worker.
+			Fields: []string{"site.Program Stopped"},
+		},
+		{
 			Name: "SSH access", Covered: described | Clone,
 			Fields: []string{"site.Account Shell Keys", "archive.Account Shell Keys"},
 		},

@@ -424,6 +424,7 @@ func Sites(r *site.Report, onManager bool) (list []condition.Condition) {
 		}
 	}
 	warn("overloaded", "check what the site is waiting for, such as its database; to allow more concurrent requests: iwx-site edit DOMAIN --php-set pm.max_children=N", r.Busy)
+	warn("overloaded", "each open request or WebSocket takes one of the site's Apache threads; see LIMITS in iwx-programs(7)", r.Crowded)
 	warn("limited", "iwx-site top shows what sites use; to raise a limit: iwx-site edit DOMAIN --memory SIZE, --cpu N% or --tasks N", r.Limited)
 	warn("failing", "iwx-site log DOMAIN has the messages", r.Failing)
 	switch {

@@ -30,10 +30,15 @@ func (s *Site) checkApplication() error {
 		return fault.New(fault.Usage, "a site can have at most %d application directories and %d databases", maxAppDirs, MaxDatabases)
 	}
 	for _, dir := range s.AppDirs {
-		if top, _, _ := strings.Cut(dir, "/"); top != RootName && top != HomeName && top != SitesName || !cleanPath("/"+dir) || len(dir) > 500 {
+		if !isAppDir(dir) {
 			return fault.Hint(fault.New(fault.Usage, "application directory %.100q is not a path of up to 500 bytes in %s, %s or %s", dir, RootName, HomeName, SitesName),
 				"for example: --app-dir %s/shop", HomeName)
 		}
 	}
 	return nil
+}
+
+func isAppDir(dir string) bool {
+	top, _, _ := strings.Cut(dir, "/")
+	return (top == RootName || top == HomeName || top == SitesName) && cleanPath("/"+dir) && len(dir) <= 500
 }

@@ -38,7 +38,7 @@ func (s *Site) SetCache(text string) error {
 		return fault.Hint(fault.New(fault.Usage, `cache time %.30q is not "none" or a whole number of seconds from 1s to 1h`, text),
 			"for example: --cache 30s")
 	case !s.ServesFiles():
-		return fault.New(fault.Usage, "--cache cannot be used with a redirect or a proxy")
+		return fault.New(fault.Usage, "--cache cannot be used with a redirect or a proxy, or with a web application")
 	default:
 		if s.Cache == 0 && !slices.Contains(s.CacheKeep, IgnoreConsent) { // An existing cache has to opt in.
 			_ = s.CacheRules.Change([]string{IgnoreConsent}, nil)

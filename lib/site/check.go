@@ -76,7 +76,7 @@ func (s *Site) Check() error {
 	case s.OldHome != "" && !IsOldHome(s.OldHome, s.User):
 		return bad("old home", s.OldHome)
 	}
-	err := cmp.Or(s.checkKind(), s.checkCache(), s.checkDatabases())
+	err := cmp.Or(s.CheckPrograms(), s.checkKind(), s.checkCache(), s.checkDatabases())
 	if s.PHP != "" {
 		err = cmp.Or(err, CheckPHP(s.PHP))
 	}

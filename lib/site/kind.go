@@ -17,8 +17,11 @@ import (
 	"iwx/lib/sys/input"
 )
 
-// ServesFiles reports whether requests are answered from the document root, not by a redirect or a proxy.
-func (s *Settings) ServesFiles() bool { return s.Redirect == "" && s.Proxy == "" }
+// ServesFiles reports whether requests are answered from the document root, not by a redirect, a proxy or a web
+// application.
+func (s *Settings) ServesFiles() bool {
+	return s.Redirect == "" && s.Proxy == "" && !s.HasWebApplication()
+}
 
 // HasOwnApache reports whether the site is served by an Apache that runs as its user.
 func (s *Settings) HasOwnApache() bool { return s.Htaccess == OwnHtaccess && s.ServesFiles() }

@@ -44,6 +44,8 @@ type Report struct {
 	// NoLimits is true if the server cannot enforce the limits of sites, because it lacks systemd.
 	NoLimits bool `json:"no_limits,omitempty"`
 
+	Crowded []Drift `json:"crowded,omitempty"` // like Busy, for sites with a proxy or a web application
+
 	// Modules lists the modules of each installed web server, by the names of package
 	// webmodule. It is empty for a web server whose configuration is broken.
 	Modules map[string][]string `json:"modules,omitempty"`
@@ -138,6 +140,9 @@ func Digest(specs []Spec) string {
 		}
 		if s.Keys != nil {
 			fields = append(fields, s.Keys)
+		}
+		if len(s.Programs) > 0 {
+			fields = append(fields, s.Programs)
 		}
 		if s.Crontab != "" {
 			fields = append(fields, s.Crontab)

@@ -29,7 +29,8 @@ type Settings struct {
 	Shield      bool     `json:"shield,omitempty"`      // crawlers are turned away while its PHP is overloaded
 	CacheRules
 
-	OwnCrontab string `json:"own_crontab,omitempty"` // like UserSettings.Crontab, for this site alone
+	OwnCrontab string    `json:"own_crontab,omitempty"` // like UserSettings.Crontab, for this site alone
+	Programs   []Program `json:"programs,omitempty"`
 
 	// These say which of its user's files and databases belong to the site. With nil, package ownership detects them.
 	AppDirs      []string `json:"app_dirs,omitempty"`      // relative to Dir

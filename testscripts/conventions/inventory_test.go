@@ -42,7 +42,7 @@ func TestInventory(t *testing.T) {
 		}
 	}
 	for _, v := range []any{site.Site{}, site.Database{}, site.DatabaseUser{}, archive.Account{}, archive.Site{},
-		archive.MailDomain{}, mail.Address{}, dns.Zone{}, dns.Set{}} {
+		archive.MailDomain{}, mail.Address{}, dns.Zone{}, dns.Set{}, site.Program{}} {
 		addFields(reflect.TypeOf(v))
 	}
 

@@ -17,6 +17,9 @@ func CopyOf(original, have *archive.Account, domain string) *archive.Account {
 	inventory.Strip(inventory.Clone, &copied)
 	copied.User, copied.Sites, copied.Databases = have.User, copied.Sites[:1], nil
 	s := &copied.Sites[0]
+	for i, p := range s.Programs { // They might work on the original's queue. A site that only moves keeps its domain.
+		s.Programs[i].Stopped = p.Stopped || !p.Web && domain != s.Domain
+	}
 	s.Domain = domain
 	for i, d := range original.Databases {
 		name := have.User + "_" + strings.TrimPrefix(d.Name, original.User+"_")

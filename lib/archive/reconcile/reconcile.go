@@ -43,6 +43,7 @@ const (
 const (
 	User         = "user"
 	Site         = "site"
+	Program      = "program" // named "NAME of DOMAIN"
 	Database     = "database"
 	DatabaseUser = "database user"
 	Zone         = "zone"
@@ -190,6 +191,8 @@ func identify(part reflect.Value, outer string) (kind, name string) {
 	switch part := part.Addr().Interface().(type) {
 	case *archive.Site:
 		return Site, name
+	case *site.Program:
+		return Program, name + " of " + outer
 	case *site.Database:
 		return Database, name
 	case *site.DatabaseUser:

@@ -65,6 +65,8 @@ func (p *Plan) creates(f archive.Field, part any, outerIsNew bool) bool {
 		return p.createsDatabase(part.Name)
 	case site.DatabaseUser: // A rollback only brings one back with its database: it may have been deleted for a leak.
 		return p.Op != Rollback || p.createsDatabase(part.Name) || slices.ContainsFunc(slices.Collect(maps.Keys(part.Grants)), p.createsDatabase)
+	case site.Program: // A refresh does not bring back what the administrator has deleted since.
+		return outerIsNew || p.Op != Import
 	case dns.Set:
 		return outerIsNew || p.Op == Apply
 	case mail.Address:

@@ -78,10 +78,10 @@ func (r *Recovery) planRollback(s *site.Site, crontab bool) (*plan.Account, erro
 	have := catalog.Of(s.User)
 	have.KeepDomains(func(string) bool { return !r.partial })
 	want := r.then.Copy()
-	for _, now := range have.Sites { // The crontab of a site is only rolled back with that site.
+	for _, now := range have.Sites { // The crontab and the programs of a site are only rolled back with that site.
 		for i, then := range want.Sites {
 			if (then.Created.Equal(now.Created) || then.Domain == now.Domain) && (!crontab || !r.Account && now.Domain != s.Domain) {
-				want.Sites[i].OwnCrontab = now.OwnCrontab
+				want.Sites[i].OwnCrontab, want.Sites[i].Programs = now.OwnCrontab, now.Programs
 			}
 		}
 	}
@@ -164,12 +164,24 @@ func replacedCrontabs(a *plan.Account) map[string]string {
 	return texts
 }
 
-// settleAccount ends the rollback of a site. It rolls back the site's own crontab, or with r.Account all of the user's,
-// and keeps the current ones in the user's directory. It names whatever still differs from the snapshot.
+// settleAccount ends the rollback of a site. It rolls back the site's own crontab and programs, or with r.Account all
+// of the user's, and keeps the current crontabs in the user's directory. It names what still differs from the snapshot.
 func (r *Recovery) settleAccount(s *site.Site) error {
 	a, err := r.planRollback(s, true)
+	if err != nil {
+		return err
+	}
+	programs := slices.Concat(a.Names(reconcile.Create, reconcile.Program), a.Names(reconcile.Change, reconcile.Program))
+	for _, name := range programs {
+		if r.DryRun {
+			r.Printf("would roll back program %s\n", name)
+		} else {
+			r.Notef("rolling back program %s", name)
+		}
+	}
+	crontabs := len(replacedCrontabs(a)) > 0
 	switch {
-	case err != nil || len(replacedCrontabs(a)) == 0:
+	case !crontabs && (len(programs) == 0 || r.DryRun):
 	case r.DryRun:
 		r.Printf("would replace the crontab, and keep the current one\n")
 	default:
@@ -187,7 +199,7 @@ func (r *Recovery) settleAccount(s *site.Site) error {
 			}
 			return a, err
 		})
-		if err == nil {
+		if err == nil && crontabs {
 			r.Notef("%s", done)
 		}
 	}
@@ -203,7 +215,7 @@ func (r *Recovery) reportLeft(s *site.Site, p *reconcile.Plan) {
 	left := map[string][]string{}
 	for _, step := range p.Only(reconcile.Keep, reconcile.Omit) {
 		switch {
-		case !r.Account && !slices.Contains([]string{reconcile.User, reconcile.Database, reconcile.DatabaseUser}, step.Kind) && step.Kind+step.Name != reconcile.Site+s.Domain:
+		case !r.Account && !slices.Contains([]string{reconcile.User, reconcile.Database, reconcile.DatabaseUser, reconcile.Program}, step.Kind) && step.Kind+step.Name != reconcile.Site+s.Domain:
 		case step.Action == reconcile.Omit:
 			left["deleted"] = append(left["deleted"], step.String())
 		case step.Fields == nil:

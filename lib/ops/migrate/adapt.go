@@ -82,6 +82,15 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 		}
 		return nil
 	})
+	for i, p := range s.Programs {
+		text, clean := a.replace([]byte(strings.Join(p.Command, "\x00")))
+		if s.Programs[i].Command = strings.Split(string(text), "\x00"); !clean {
+			reasons = append(reasons, "the command of "+p.String()+" still names the original's database or login")
+		}
+		if !p.Web && !r.moving {
+			r.result.Notes = append(r.result.Notes, "a copy's workers start out stopped: iwx-site program start "+s.Domain+" "+p.Name)
+		}
+	}
 	if s.Proxy != "" && !r.moving {
 		reasons = append(reasons, "it forwards requests to the original's application at "+s.Proxy)
 	}

@@ -42,6 +42,10 @@ func (r *run) move(from ownership.Tree, to string) moves {
 	for i := range r.Sites {
 		r.Sites[i].PHPSettings = lists.Map(r.Sites[i].PHPSettings, apply)
 		r.Sites[i].OwnCrontab = apply(r.Sites[i].OwnCrontab)
+		r.Sites[i].Programs = lists.Map(r.Sites[i].Programs, func(p site.Program) site.Program {
+			p.Command = lists.Map(p.Command, apply)
+			return p
+		})
 	}
 	return m
 }

@@ -254,7 +254,7 @@ func (c *Cache) read(domain string) (b *backend) {
 		return nil
 	}
 	for _, svc := range s.Services {
-		if written := info.ModTime().UnixNano(); svc.PHP == "" {
+		if written := info.ModTime().UnixNano(); svc.IsApache() {
 			b = &backend{Site: s, Socket: c.SiteSocket(svc.Name), Client: svc.Client, written: written, generation: written}
 		}
 	}

@@ -3,6 +3,7 @@ package sandbox
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -36,6 +37,10 @@ type Relay struct {
 	// it, the usual rule that redirects to HTTPS would loop.
 	TLS bool
 
+	// These are set if the server is a site's web application instead of its Apache.
+	Port  int
+	Drain time.Duration // the time for its last requests
+
 	refusals refusals
 }
 
@@ -53,17 +58,22 @@ func (r *Relay) Run(ctx context.Context) error {
 	exited := make(chan error, 1)
 	go func() {
 		err := panics.Catch(server.Wait)
-		_ = syscall.Kill(-server.Process.Pid, syscall.SIGKILL) // workers that have lost their parent
+		if r.Port == 0 || ctx.Err() == nil { // The daemon gives the children of a stopping application more time.
+			_ = syscall.Kill(-server.Process.Pid, syscall.SIGKILL) // workers that have lost their parent
+		}
 		stop()
 		exited <- err
 	}()
 
 	// Requests stay in the backlog until the server listens.
-	err := wait.Until(running, wait.Every(3*time.Millisecond), func() (bool, error) {
-		conn, err := net.Dial("tcp", RelayAddress)
+	pause := func(took time.Duration) time.Duration { return max(3*time.Millisecond, took/50) }
+	err := wait.Until(running, pause, func() (bool, error) {
+		conn, err := r.dial()
 		return err == nil && conn.Close() == nil, nil
 	})
-	if err == nil {
+	if err == nil && r.Port != 0 {
+		err = r.serveApplication(running)
+	} else if err == nil {
 		err = r.serve(running)
 	}
 	if running.Err() == nil || ctx.Err() != nil {
@@ -76,7 +86,14 @@ func (r *Relay) Run(ctx context.Context) error {
 	case err != nil && !errors.Is(err, context.Canceled):
 		return err
 	}
-	return fmt.Errorf("the web server exited: %v", status)
+	return fmt.Errorf("the web server exited: %w", cmp.Or(status, errors.New("exit status 0")))
+}
+
+func (r *Relay) dial() (net.Conn, error) {
+	if r.Port != 0 {
+		return DialPort(r.Port)
+	}
+	return net.Dial("tcp", RelayAddress)
 }
 
 // serve accepts connections until ctx ends, and returns when all of them are closed.

@@ -25,6 +25,7 @@ type Command struct {
 	Groups []uint32
 	Socket *os.File
 	Output *os.File
+	Held   []*os.File // stay open for as long as it runs
 
 	streams  []*os.File // standard input, output and error, instead of Output; see Run
 	terminal *os.File   // the controlling terminal, if any
@@ -64,7 +65,7 @@ func (c *Command) Start(prepare func(pid int) bool) (*exec.Cmd, error) {
 	}
 	defer held.Close()
 	defer release.Close()
-	cmd.ExtraFiles = []*os.File{c.Socket, held}
+	cmd.ExtraFiles = append([]*os.File{c.Socket, held}, c.Held...)
 	err = OnOwnThread(func() error {
 		if err := c.enter(); err != nil {
 			return err

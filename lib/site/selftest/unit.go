@@ -30,6 +30,9 @@ func unitFor(root, dir, token string) (*unit.Site, error) {
 	for _, domain := range units.Domains() {
 		if s, _ := units.Read(domain); s != nil { // iwx-site check reports a damaged one.
 			for _, svc := range s.Services {
+				if svc.Own != nil {
+					continue
+				}
 				if used[svc.PHP] = true; svc.Client != s.UID {
 					units.WebUser = svc.Client
 				}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/site"
+	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/wait"
 )
@@ -128,7 +129,7 @@ func (s *Supervisor) relieve(svc *service, q *backlog, share int) {
 		q.nudges++
 		nudge(s.SiteSocket(svc.Name))
 	}
-	if q.stalled == maxStalled {
+	if q.stalled == maxStalled && svc.Own == nil { // awaitListening knows more.
 		s.note(unit.Failing, svc.site.Domain, "its "+svc.Program()+" accepts no requests")
 	}
 	if q.stalled >= maxStalled {
@@ -162,7 +163,11 @@ func (s *Supervisor) noteRefusals() {
 		switch now := s.Now(); {
 		case r.count > r.noted && !now.Before(r.noteAt):
 			r.noted, r.noteAt = r.count, now.Add(5*time.Second)
-			s.note(unit.Overloaded, domain, fmt.Sprintf("it cannot keep up with its requests: %d got status 503", r.count))
+			kind := unit.Overloaded
+			if of := s.sites[domain]; of == nil && phpfpm.SharedPools(s.Root)[domain] == nil || of != nil && of.Forwards() {
+				kind = unit.Crowded
+			}
+			s.note(kind, domain, fmt.Sprintf("it cannot keep up with its requests: %d got status 503", r.count))
 		case now.Sub(r.last) > unit.NoticeLasts:
 			delete(s.refusals, domain)
 		}
@@ -201,7 +206,7 @@ type tables map[string]map[string]*backlog
 func (s *Supervisor) backlogOf(svc *service, cache tables) *backlog {
 	path := "/proc/self/net/unix"
 	for _, other := range svc.site.Services {
-		if apache := s.services[other.Name]; svc.Client == svc.site.UID && other.PHP == "" && apache != nil && apache.run != nil && apache.run.process != nil {
+		if apache := s.services[other.Name]; svc.Client == svc.site.UID && other.IsApache() && apache != nil && apache.run != nil && apache.run.process != nil {
 			path = fmt.Sprintf("/proc/%d/net/unix", apache.run.process.Pid)
 		}
 	}

@@ -55,17 +55,19 @@ func RunCommand(ctx context.Context, root string, of *site.Site, argv, env []str
 	u := &unit.Site{Domain: of.Domain, User: of.User, UID: of.UID, Dir: at(of.Dir), Limits: of.InForce.OfProcesses()}
 	c := s.sandboxOf(u, []string{filepath.Dir(u.Dir)})
 	c.Argv = append([]string{"/bin/sh", "-c", `cd "$1" 2>/dev/null || cd || exit; shift; exec "$@"`, "iwx-site", at(of.DocumentRoot())}, argv...)
-	c.Env = slices.Concat(c.Env, env, []string{"HOME=" + at(of.Home), "USER=" + of.User, "LOGNAME=" + of.User, "SHELL=/bin/sh"})
-	for _, v := range localhost.CommandEnv(s.Paths, of, unit.SearchPath) {
-		c.Env = append(c.Env, v[0]+"="+v[1])
-	}
-	if _, err := os.Stat(localhost.PHPFile(s.Paths)); err == nil && of.Localhost {
-		c.Env = append(c.Env, "MYSQL_UNIX_PORT="+s.SiteDatabase)
-	}
+	c.Env = slices.Concat(c.Env, env, s.Environment(of), s.databaseEnv(of.Localhost))
 	var unlimited error
 	code, err = c.Run(streams, func(pid int) bool {
 		unlimited = s.slices.place(ctx, u, "Command", pid)
 		return unlimited == nil
 	})
 	return code, errors.Join(err, fault.Wrap(unlimited, "applying the limits of %s", of.Domain))
+}
+
+// databaseEnv returns the variable that points MariaDB's clients at the cluster's database server, if there is one.
+func (s *Supervisor) databaseEnv(wanted bool) []string {
+	if !wanted || !atomicfile.Exists(localhost.PHPFile(s.Paths)) {
+		return nil
+	}
+	return []string{"MYSQL_UNIX_PORT=" + s.SiteDatabase}
 }

@@ -68,6 +68,7 @@ func (s *Supervisor) Reclaim(ctx context.Context) error {
 				s.stopOutdated()
 			}
 			s.stopIdle()
+			s.placeWorkers()
 		})
 	}
 	return nil
@@ -147,13 +148,13 @@ func (s *Supervisor) stopIdle() {
 
 // stopOutdated stops the services whose basis has changed. Their next request starts them on the new one.
 func (s *Supervisor) stopOutdated() {
-	if len(s.running) == 0 {
+	if len(s.running)+len(s.workers) == 0 {
 		return
 	}
 	bases := readBases(s.Root)
-	for svc := range s.running {
+	for _, svc := range slices.AppendSeq(slices.Collect(maps.Keys(s.running)), maps.Values(s.workers)) {
 		if r := svc.run; r != nil && r.process != nil && r.basis != bases.of(svc.site, &svc.Service) {
-			s.stop(svc)
+			s.replace(svc)
 		}
 	}
 }
@@ -168,14 +169,17 @@ func isReplaced(path string, dir fs.FileInfo) bool {
 // releaseOf returns the real path of a site's document root, or "" if that is missing or cannot be a symlink. A
 // deployment changes it, and the opcache would keep resolving the old path for ever. It fails if the path is
 // outside the site.
-func releaseOf(of *unit.Site) (path string, err error) {
-	if !strings.Contains(of.Docroot, "/") {
+func releaseOf(of *unit.Site) (string, error) { return resolve(of, of.Docroot, "the document root") }
+
+// resolve is releaseOf for any directory of a site.
+func resolve(of *unit.Site, relative, what string) (path string, err error) {
+	if !strings.Contains(relative, "/") {
 		return "", nil
 	}
 	err = sandbox.OnOwnThread(func() error {
 		_ = unix.Setfsuid(int(of.UID)) // root cannot enter the site on an NFS share
 		dir := of.Dir
-		for name := range strings.SplitSeq(of.Docroot, "/") {
+		for name := range strings.SplitSeq(relative, "/") {
 			// Opening a directory makes NFS check its cached entries, see nfs(5).
 			if fd, err := unix.Open(dir, unix.O_DIRECTORY|unix.O_CLOEXEC, 0); err == nil {
 				unix.Close(fd)
@@ -184,7 +188,7 @@ func releaseOf(of *unit.Site) (path string, err error) {
 		}
 		path, _ = filepath.EvalSymlinks(dir)
 		if top, err := filepath.EvalSymlinks(of.Dir); err == nil && path != "" && !host.Within(path, top) {
-			return fmt.Errorf("the document root leads out of the site, to %.100q", path)
+			return fmt.Errorf("%s leads out of the site, to %.100q", what, path)
 		}
 		return nil
 	})
@@ -197,14 +201,14 @@ func (s *Supervisor) stopWhen(ctx context.Context, svc *service, r *run, outdate
 	const every = 2 * time.Second
 	for round := 1; wait.Sleep(ctx, every) == nil; round++ {
 		var inUse bool
-		s.locked("check a service", func() { inUse = s.Now().Sub(r.used) < 2*every })
+		s.locked("check a service", func() { inUse = svc.Own != nil || s.Now().Sub(r.used) < 2*every })
 		if !inUse && round%15 != 0 {
 			continue
 		}
 		if outdated() {
 			s.locked("stop a service", func() {
 				if svc.run == r {
-					s.stop(svc)
+					s.replace(svc)
 				}
 			})
 			return

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,19 +12,38 @@ import (
 	"time"
 
 	"iwx/lib/site/unit"
+	"iwx/lib/sys/input"
 	"iwx/lib/sys/panics"
 )
 
 const (
-	maxLog         = 20 << 20 // bytes, from which the log is rotated
-	maxLine        = 1000     // bytes
-	linesPerMinute = 120      // of one service
+	maxLog         = 20 << 20  // bytes, from which the log is rotated
+	maxLine        = 1000      // bytes
+	linesPerMinute = 120       // of one service
+	bytesPerMinute = 256 << 10 // of all own programs of a site together
 )
+
+var errorLine = input.Pattern(`^[\w. ]*([Ee]rror|Exception|panic)( \[\w+\])?: `)
 
 // siteLog has the messages of all services, and the notices, in a form that package weblog reads.
 type siteLog struct {
 	path string
 	mu   sync.Mutex
+
+	minute time.Time
+	spent  map[string]int // since then
+}
+
+// spend counts output against an allowance for the current minute. first is set for the first that does not fit.
+func (l *siteLog) spend(now time.Time, account string, cost, allowance int) (fits, first bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if now.Sub(l.minute) > time.Minute {
+		l.minute, l.spent = now, map[string]int{}
+	}
+	before := l.spent[account]
+	l.spent[account] += cost
+	return before+cost <= allowance, before <= allowance && before+cost > allowance
 }
 
 // write appends a line for a site. A line that cannot be written is lost.
@@ -55,8 +73,9 @@ func printable(text string) string {
 }
 
 // pipe returns the output for a service, whose lines go to the log until all copies of it are closed. lastLine
-// waits briefly for that, and returns the last line that is neither a notice nor a summary of the others.
-func (l *siteLog) pipe(site *unit.Site, program string, now func() time.Time) (output *os.File, lastLine func() string, err error) {
+// waits briefly for that, and returns the last line that is neither a notice nor a summary of the others. If that
+// is part of a stack trace, it returns the line with the error.
+func (s *Supervisor) pipe(site *unit.Site, svc *unit.Service) (output *os.File, lastLine func() string, err error) {
 	input, output, err := os.Pipe()
 	if err != nil {
 		return nil, nil, err
@@ -69,25 +88,39 @@ func (l *siteLog) pipe(site *unit.Site, program string, now func() time.Time) (o
 	go panics.Catch(func() error {
 		defer close(done)
 		defer input.Close()
-		var minute time.Time
-		for lines, count := bufio.NewReaderSize(input, maxLine), 0; ; count++ {
+		lines, thisRun := bufio.NewReaderSize(input, maxLine), fmt.Sprint(svc.Name, s.Now().UnixNano())
+		for trace, dropped := 0, 0; ; trace-- {
 			line, err := lines.ReadSlice('\n')
-			if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
+			if len(line) == 0 && err != nil {
 				return nil
 			}
-			if now().Sub(minute) > time.Minute {
-				minute, count = now(), 0
+			text := printable(string(line))
+			if svc.Own != nil && errorLine().MatchString(text) {
+				trace = 30
+				last.Store(text)
+			} else if trace <= 0 && text != "" && !strings.HasSuffix(text, "FPM initialization failed") && !strings.HasPrefix(text, unit.Daemon+":") && !strings.HasPrefix(text, "[core:notice]") {
+				last.Store(text)
 			}
-			switch text := printable(string(line)); {
-			case count > linesPerMinute: // drop them in bulk, so that a flood costs the sender more than this daemon
-				_, _ = io.CopyN(io.Discard, lines, int64(lines.Buffered()))
-			case count == linesPerMinute:
-				l.write(now(), site.Domain, program, "too many messages; dropping the rest of this minute's")
-			case text != "":
-				l.write(now(), site.Domain, program, text)
-				if !strings.HasSuffix(text, "FPM initialization failed") && !strings.HasPrefix(text, unit.Daemon+":") && !strings.HasPrefix(text, "[core:notice]") {
-					last.Store(text)
+			account, cost, allowance := thisRun, 1, linesPerMinute
+			if svc.Own != nil {
+				const prefix = 64 // The time, the program and the site take about this many bytes.
+				account, cost, allowance = site.Domain, len(text)+prefix, bytesPerMinute
+			}
+			switch fits, first := s.siteLog.spend(s.Now(), account, cost, allowance); {
+			case !fits && svc.Own != nil && dropped > 0 && dropped%50 == 0: // A quiet program may only be sharing the allowance.
+				dropped++
+				_ = s.Note(unit.Notice{Kind: unit.OfProgram + svc.Own.Name + ".log", Domain: site.Domain, // The log says so too.
+					Text: "its " + svc.Program() + " floods the log, so some of its output is dropped"})
+			case first:
+				s.siteLog.write(s.Now(), site.Domain, svc.Program(), "too many messages; dropping the rest of this minute's")
+			case !fits: // Drop them in bulk and pause, so that a flood costs this daemon little.
+				dropped++
+				if n, _ := lines.Discard(lines.Buffered()); n+len(line) >= maxLine {
+					_, _ = input.Read(make([]byte, 64<<10))
 				}
+				time.Sleep(20 * time.Millisecond)
+			case text != "":
+				s.siteLog.write(s.Now(), site.Domain, svc.Program(), text)
 			}
 		}
 	})

@@ -1,10 +1,15 @@
 package supervisor
 
 import (
+	"cmp"
 	"context"
+	"maps"
+	"path/filepath"
+	"slices"
 	"time"
 
 	"iwx/lib/site/unit"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
@@ -38,4 +43,37 @@ func (s *Supervisor) raiseShield(svc *service, perSecond int) {
 	s.note(unit.Overloaded, svc.site.Domain, "it cannot keep up with its requests, so its shield was raised")
 	request := unit.CacheRequest{Overloaded: svc.site.Key, PerSecond: perSecond}
 	go panics.Catch(func() error { s.AskCache(context.Background(), request); return nil }) // The status reports a cache that is down.
+}
+
+// WatchReleases empties the page cache of each site whose document root has moved to another release, until ctx ends.
+// The site's services cannot be relied on to notice: while all its pages are cached, they are idle or stopped.
+func (s *Supervisor) WatchReleases(ctx context.Context) error {
+	var known map[string]string
+	for pause := time.Second; wait.Sleep(ctx, pause) == nil; {
+		var sites []*unit.Site
+		s.locked("list sites", func() { sites = slices.Collect(maps.Values(s.sites)) })
+		took, releases := wait.Stopwatch(), map[string]string{}
+		for _, site := range lists.Filter(sites, func(site *unit.Site) bool { return site.Cache > 0 }) {
+			before := cmp.Or(known[site.Key], filepath.Join(site.Dir, site.Docroot))
+			release, _ := releaseOf(site) // The next start of a service reports the error.
+			if releases[site.Key] = before; release != "" && release != before && s.purgeRelease(ctx, site, release) {
+				releases[site.Key] = release
+			}
+		}
+		known, pause = releases, min(wait.PollInterval(time.Second, took()), 10*time.Second)
+	}
+	return nil
+}
+
+// purgeRelease empties a site's cache, and reports whether that has worked. It first stops a PHP that would fill the
+// cache from an earlier release again.
+func (s *Supervisor) purgeRelease(ctx context.Context, site *unit.Site, release string) bool {
+	s.locked("stop a service", func() {
+		for svc := range s.running {
+			if svc.site.Key == site.Key && svc.PHP != "" && svc.run != nil && svc.run.release != release {
+				s.stop(svc)
+			}
+		}
+	})
+	return s.AskCache(ctx, unit.CacheRequest{Purge: []string{site.Key}}).Error == ""
 }

@@ -42,7 +42,11 @@ type run struct {
 	used     time.Time // of its last request, to a second
 	memory   int64     // bytes, as last measured
 	measured time.Time
-	basis    string // see basis
+	basis    string        // see basis
+	release  string        // see releaseFor
+	ended    time.Time     // when it was told to stop; zero until then
+	grace    time.Duration // its time to stop, if it is one of the site's own programs
+	listens  bool          // it is a web application that has opened its port
 
 	// Only WatchRequests uses these.
 	busy   bool      // a worker had a request at the last check
@@ -66,11 +70,20 @@ func (s *Supervisor) wake(svc *service, broken bool) {
 		}
 		return
 	}
+	s.running[svc] = true
+	s.start(svc)
+}
+
+// start begins a new run of a service or a worker.
+func (s *Supervisor) start(svc *service) {
 	r := &run{began: s.Now(), used: s.Now(), quit: syscall.SIGQUIT}
 	if svc.PHP == "" {
 		r.quit = syscall.SIGTERM
 	}
-	svc.run, s.running[svc] = r, true
+	if svc.Own != nil {
+		r.grace = svc.Own.Grace()
+	}
+	svc.run = r
 	socket, err := duplicate(svc.socket)
 	if err != nil {
 		s.exited(svc, r, err)
@@ -84,6 +97,9 @@ func (s *Supervisor) wake(svc *service, broken bool) {
 }
 
 func duplicate(socket *os.File) (*os.File, error) {
+	if socket == nil { // A worker has none.
+		return nil, nil
+	}
 	fd, err := unix.FcntlInt(socket.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return nil, os.NewSyscallError("dup", err)
@@ -103,16 +119,23 @@ func (s *Supervisor) parents() (dirs []string) {
 
 // stop has a service finish its requests and exit. The next request starts it again at once.
 func (s *Supervisor) stop(svc *service) {
-	if r := svc.run; r != nil {
-		r.stopped = true
-		if p := r.process; p != nil && (s.retirePHP(svc, r) || p.Signal(r.quit) == nil) {
-			r.kill = time.AfterFunc(drainLimit, func() { _ = p.Kill() })
-		}
-	}
+	s.end(svc, svc.run)
+	s.end(svc, svc.previous)
 	svc.run, svc.retryAt, svc.queue = nil, time.Time{}, nil
 	delete(s.running, svc)
 	if err := s.arm(svc, unix.EPOLL_CTL_MOD); err != nil {
 		s.Log.Error("cannot watch a socket", "site", svc.site.Domain, "error", err)
+	}
+}
+
+// end tells a run to finish its work and exit, unless it is nil or has been told already.
+func (s *Supervisor) end(svc *service, r *run) {
+	if r == nil || !r.ended.IsZero() {
+		return
+	}
+	r.stopped, r.ended = true, s.Now()
+	if p := r.process; p != nil && (s.retirePHP(svc, r) || p.Signal(r.quit) == nil) {
+		r.kill = time.AfterFunc(cmp.Or(r.grace, drainLimit), func() { _ = p.Kill() })
 	}
 }
 
@@ -124,27 +147,38 @@ func (s *Supervisor) exited(svc *service, r *run, err error) {
 	if r.process != nil {
 		_ = r.process.Release() // it closes a file descriptor
 	}
-	if r.process = nil; r.stopped {
+	if r.process = nil; svc.isWorker() {
+		s.workerExited(svc, r, err)
+		return
+	}
+	if r.stopped {
 		return
 	}
 	s.stop(svc)
 	what := "exited"
-	if s.Now().Sub(r.began) < settledAfter {
+	if s.Now().Sub(r.began) < settledAfter && !r.listens {
 		what, svc.retryAt, s.running[svc] = "failed to start", s.Now().Add(retryAfter), true
 	}
 	for other := range s.running { // The self-test's program starts again, to find out whether the server is at fault.
-		if other.site.Domain == unit.SelfTest && other.PHP == svc.PHP && other.run != nil && s.Now().Sub(other.run.began) > settledAfter {
+		if other.site.Domain == unit.SelfTest && svc.Own == nil && other.PHP == svc.PHP && other.run != nil && s.Now().Sub(other.run.began) > settledAfter {
 			s.stop(other)
 		}
 	}
-	reason := fault.Shorten(fault.Message(cmp.Or(err, errors.New("exit status 0"))), 200)
-	s.note(unit.Failing, svc.site.Domain, fmt.Sprintf("its %s %s: %s", svc.Program(), what, reason))
+	s.noteExit(svc, what, err)
+}
+
+func (s *Supervisor) noteExit(svc *service, what string, err error) {
+	kind, reason := unit.Failing, fault.Shorten(fault.Message(cmp.Or(err, errors.New("exit status 0"))), 200)
+	if svc.Own != nil {
+		kind = unit.OfProgram + svc.Own.Name
+	}
+	s.note(kind, svc.site.Domain, fmt.Sprintf("its %s %s: %s", svc.Program(), what, reason))
 }
 
 // execute runs a service until it exits, and closes socket. It does not hold the lock, since the storage may hang.
 func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Service, socket *os.File, hidden []string) error {
 	defer socket.Close()
-	output, lastLine, err := s.siteLog.pipe(site, svc.Program(), s.Now)
+	output, lastLine, err := s.pipe(site, svc)
 	if err != nil {
 		return err
 	}
@@ -153,8 +187,22 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 	if err != nil {
 		return err
 	}
-	c, err := s.command(site, svc, cache, hidden)
-	if err != nil {
+	var port *sandbox.Port
+	if svc.Own != nil && svc.Own.Web {
+		if port, err = sandbox.ReservePort(site.UID); err != nil {
+			return fmt.Errorf("cannot protect its port: %w", err)
+		}
+		defer port.Close()
+	}
+	var c *sandbox.Command
+	if svc.Own != nil {
+		c = s.ownCommand(site, svc, port, hidden)
+		// While it holds the other end of its output, it can finish its work without SIGPIPE after this daemon has exited.
+		if reader, err := os.Open(fmt.Sprint("/proc/self/fd/", output.Fd())); err == nil {
+			defer reader.Close()
+			c.Held = append(c.Held, reader)
+		}
+	} else if c, err = s.command(site, svc, cache, hidden); err != nil {
 		return err
 	}
 	_ = s.writeCLI(site, svc) // PHP may have been upgraded; load reports errors
@@ -163,19 +211,20 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 	if err != nil {
 		return err
 	}
-	release, err := releaseOf(site)
+	release, err := releaseFor(site, svc)
 	if err != nil {
 		return err
 	}
-	basis := readBases(s.Root).of(site, svc)
+	basis, group := readBases(s.Root).of(site, svc), ""
 	cmd, err := c.Start(func(pid int) (proceed bool) {
 		if err := s.slices.place(context.Background(), site, svc.Program(), pid); err != nil {
 			s.Log.Warn("cannot put a service into its slice", "site", site.Domain, "error", err)
 		}
-		s.recordRun(pid, r.quit)
+		s.recordRun(pid, r, svc.Name)
+		group = groupOf(pid)
 		s.locked("start a service", func() {
 			r.process, _ = os.FindProcess(pid) // it cannot fail on Linux
-			r.basis, proceed = basis, !r.stopped
+			r.basis, r.release, proceed = basis, release, !r.stopped
 		})
 		return proceed
 	})
@@ -187,13 +236,19 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 	running, done := context.WithCancel(context.Background())
 	go panics.Catch(func() error {
 		s.stopWhen(running, of, r, func() bool {
-			current, err := releaseOf(site)
-			return err != nil || svc.PHP != "" && current != release || isReplaced(site.Dir, dir) || cache.Overflowed()
+			current, err := releaseFor(site, svc)
+			return err != nil || !svc.IsApache() && current != release || isReplaced(site.Dir, dir) || cache.Overflowed()
 		})
 		return nil
 	})
+	if port != nil {
+		go panics.Catch(func() error { s.awaitListening(running, of, r, port.Number); return nil })
+	}
 	err = cmd.Wait()
 	done()
+	if svc.Own != nil {
+		s.finish(of, r, cmd.Process.Pid, group)
+	}
 	_ = os.Remove(s.runRecord(cmd.Process.Pid)) // stopLeftovers ignores a stale one
 	s.caches.changed(site.Key)
 	if err == nil {
@@ -299,10 +354,10 @@ func (s *Supervisor) runRecord(pid int) string {
 }
 
 // recordRun notes a process, so that the next daemon can stop it.
-func (s *Supervisor) recordRun(pid int, quit syscall.Signal) {
+func (s *Supervisor) recordRun(pid int, r *run, service string) {
 	p, err := process.Get(pid)
 	if err == nil {
-		err = errors.Join(os.MkdirAll(filepath.Dir(s.runRecord(pid)), 0o700), os.WriteFile(s.runRecord(pid), fmt.Appendln(nil, p.StartTicks, int(quit)), 0o600))
+		err = errors.Join(os.MkdirAll(filepath.Dir(s.runRecord(pid)), 0o700), os.WriteFile(s.runRecord(pid), fmt.Appendln(nil, p.StartTicks, int(r.quit), int64(r.grace), service), 0o600))
 	}
 	if err != nil {
 		s.Log.Warn("cannot record a process", "error", err)
@@ -317,11 +372,17 @@ func (s *Supervisor) stopLeftovers() {
 		text, _ := os.ReadFile(s.runRecord(pid))
 		var started uint64
 		var quit syscall.Signal
-		_, _ = fmt.Sscan(string(text), &started, &quit)
+		var grace time.Duration
+		var service string
+		_, _ = fmt.Sscan(string(text), &started, &quit, &grace, &service)
 		if p, err := process.Get(pid); err == nil && p.StartTicks == started {
 			leftover, _ := os.FindProcess(pid)
 			_ = leftover.Signal(quit)
 			go panics.Catch(func() error { _, err := leftover.Wait(); return err }) // after Restart, it is still a child
+			if grace > 0 {
+				s.awaitLeftover(service, pid, grace)
+				continue
+			}
 		}
 		_ = os.Remove(s.runRecord(pid))
 	}

@@ -47,7 +47,7 @@ func (u *userSlices) place(ctx context.Context, site *unit.Site, what string, pi
 	}
 	ctx, cancel := context.WithTimeout(ctx, placeLimit)
 	defer cancel()
-	name := fmt.Sprintf("iwx-%s-%s-%d.scope", site.User, strings.ToLower(what), pids[0])
+	name := fmt.Sprintf("iwx-%s-%s-%d.scope", site.User, strings.ToLower(strings.ReplaceAll(what, " ", "-")), pids[0])
 	if err := u.bus.Scope(ctx, name, what+" of "+site.Domain, unit.Slice(site.UID), pids); err != nil {
 		return err
 	}

@@ -169,6 +169,7 @@ func (s *Supervisor) Control(ctx context.Context, ready func()) error {
 			for _, domain := range domains {
 				err = errors.Join(err, s.load(domain, nil))
 			}
+			s.placeWorkers()
 			if len(domains) == 1 && s.sites[domains[0]] != nil { // After a restart, NFS must show the new static files too.
 				site := s.sites[domains[0]]
 				go panics.Catch(func() error { _, err := releaseOf(site); return err })
@@ -187,10 +188,14 @@ func (s *Supervisor) Control(ctx context.Context, ready func()) error {
 // awaitExits waits briefly until stopped runs have exited. Until their idle workers have handled the signal, these
 // can take new requests with the old settings. A run that takes longer is only finishing its requests.
 func (s *Supervisor) awaitExits(ctx context.Context, runs []*run) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, slowestStart) // A web application serves until its successor listens.
 	defer cancel()
 	_ = wait.Soon(ctx, 50*time.Millisecond, func() (done bool, _ error) {
-		s.locked("wait for exits", func() { done = !slices.ContainsFunc(runs, func(r *run) bool { return r.process != nil }) })
+		s.locked("wait for exits", func() {
+			done = !slices.ContainsFunc(runs, func(r *run) bool {
+				return r.process != nil && (r.ended.IsZero() || s.Now().Sub(r.ended) < 5*time.Second)
+			})
+		})
 		return done, nil
 	})
 }

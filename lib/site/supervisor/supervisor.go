@@ -23,6 +23,7 @@ import (
 
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
 )
 
 // Supervisor runs the services of the sites on one server.
@@ -47,6 +48,7 @@ type Supervisor struct {
 	mu       sync.Mutex // for the following, and for all fields of services and runs
 	sites    map[string]*unit.Site
 	services map[string]*service // by name
+	workers  map[string]*service // likewise; see placeWorkers
 	sockets  map[int32]*service  // by file descriptor
 	running  map[*service]bool
 	refusals map[string]*refusals // by domain
@@ -63,13 +65,16 @@ type service struct {
 	retryAt time.Time    // until then its requests are refused, because it has failed; zero otherwise
 	queue   *backlog     // nil unless requests wait
 	raised  time.Time    // when it last asked for its site's shield
+
+	previous *run         // of a web application; it serves until run listens
+	backoff  wait.Backoff // of a worker
 }
 
 // Open loads all units and listens on their sockets. It takes over those that this process has inherited from
 // itself or from systemd, see Restart and Close. A unit that cannot be loaded is logged.
 func (s *Supervisor) Open() (err error) {
 	s.sites, s.services, s.sockets = map[string]*unit.Site{}, map[string]*service{}, map[int32]*service{}
-	s.running, s.refusals = map[*service]bool{}, map[string]*refusals{}
+	s.running, s.refusals, s.workers = map[*service]bool{}, map[string]*refusals{}, map[string]*service{}
 	s.siteLog.path, s.caches.dir = s.SiteLog, s.SiteCache
 	s.slices.init(s.Units)
 	for _, dir := range []string{s.SiteRun, s.SiteScratch, s.SiteCache} {
@@ -93,7 +98,7 @@ func (s *Supervisor) Open() (err error) {
 		socket.Close()
 	}
 	s.releaseSockets()
-	s.stopLeftovers()
+	s.locked("stop leftovers", s.stopLeftovers)
 	return nil
 }
 
@@ -132,8 +137,7 @@ func (s *Supervisor) load(domain string, inherited map[string]*os.File) error {
 			s.services[want.Name] = svc
 			continue
 		}
-		changed := svc.Service != want || svc.site.Dir != site.Dir || svc.site.Docroot != site.Docroot
-		svc.Service, svc.site = want, site
+		changed := svc.update(site, want)
 		if info, err := os.Lstat(s.SiteSocket(want.Name)); err != nil || !ownedBy(info, want.Client) {
 			changed = true
 			if err := s.listen(svc, nil); err != nil {
@@ -141,10 +145,17 @@ func (s *Supervisor) load(domain string, inherited map[string]*os.File) error {
 			}
 		}
 		if changed || svc.run == nil {
-			s.stop(svc)
+			s.replace(svc)
 		}
 	}
 	return nil
+}
+
+// update gives a service a new definition, and reports whether that requires a restart.
+func (svc *service) update(site *unit.Site, want unit.Service) bool {
+	changed := svc.site != site && (!reflect.DeepEqual(svc.Service, want) || svc.site.Dir != site.Dir || svc.site.Docroot != site.Docroot)
+	svc.Service, svc.site = want, site
+	return changed
 }
 
 // remove stops a service for good.
@@ -199,6 +210,7 @@ func (s *Supervisor) Close() {
 		for svc := range s.running {
 			s.stop(svc)
 		}
+		s.placeWorkers()
 		s.storeSockets()
 	})
 	s.retiring.Wait()

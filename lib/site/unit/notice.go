@@ -21,11 +21,13 @@ type Notice struct {
 // The kinds of notices.
 const (
 	Overloaded = "overloaded" // visitors were refused
+	Crowded    = "crowded"    // likewise, at a proxy or a web application
 	Failing    = "failing"    // a service has exited or does not start
 	Hung       = "hung"       // PHP's workers are stuck
 	AtMemory   = "memory"     // the limits
 	AtCPU      = "cpu"
 	AtTasks    = "tasks"
+	OfProgram  = "program." // begins the kinds about a site's own programs, so that one cannot hide another
 )
 
 // NoticeLasts is how long a notice is reported after the last time that it applied.
@@ -43,8 +45,9 @@ func (u Units) Note(n Notice) error {
 
 // ClearNotices removes the notices of a site.
 func (u Units) ClearNotices(domain string) {
-	for _, kind := range []string{Overloaded, Failing, Hung, AtMemory, AtCPU, AtTasks} {
-		_ = os.Remove(filepath.Join(u.notices(), kind+"_"+domain)) // otherwise it expires
+	paths, _ := filepath.Glob(filepath.Join(u.notices(), "*_"+domain)) // A domain has no special characters.
+	for _, path := range paths {
+		_ = os.Remove(path) // otherwise it expires
 	}
 }
 
@@ -77,12 +80,14 @@ func (u Units) Notices() (list []Notice) {
 // Report adds the current notices to a server's report.
 func (u Units) Report(r *site.Report) {
 	for _, n := range u.Notices() {
-		list := &r.Limited
+		list := &r.Failing
 		switch n.Kind {
 		case Overloaded:
 			list = &r.Busy
-		case Failing, Hung:
-			list = &r.Failing
+		case Crowded:
+			list = &r.Crowded
+		case AtMemory, AtCPU, AtTasks:
+			list = &r.Limited
 		}
 		if len(*list) < site.MaxDrifts {
 			*list = append(*list, site.Drift{Domain: n.Domain, Description: n.Text})

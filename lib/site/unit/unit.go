@@ -1,14 +1,16 @@
-// Package unit describes the programs that a server runs for a site, its PHP-FPM and its own Apache, and the limits
-// of its user. It stores them for iwx-sited(8), which starts them on demand, and reads what that daemon reports.
+// Package unit describes the programs that a server runs for a site, such as its PHP-FPM and its own Apache, and the
+// limits of its user. It stores them for iwx-sited(8), which starts them on demand, and reads what that daemon reports.
 //
 // A change takes two steps, so that no request fails. Put adds the new services beside the old ones. Once the web
 // server has stopped using those, Trim removes them.
 package unit
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"os"
@@ -34,6 +36,7 @@ type Site struct {
 	Dir      string      `json:"dir"` // including the server's root directory
 	Limits   site.Limits `json:"limits,omitzero"`
 	Services []Service   `json:"services,omitempty"`
+	Workers  []Service   `json:"workers,omitempty"` // one for each copy; they have no sockets
 
 	// Units of older versions lack these.
 	Docroot string `json:"docroot,omitempty"`  // relative to Dir
@@ -60,15 +63,20 @@ const revision = 2
 // UsesVarnish is site.Site.UsesVarnish.
 func (s *Site) UsesVarnish() bool { return s.Cache > 0 || s.LoginLimit > 0 || s.Shield }
 
+// Forwards reports whether the site's requests go to an application, instead of its PHP or its own Apache.
+func (s *Site) Forwards() bool {
+	return s.Services == nil || slices.ContainsFunc(s.Services, func(svc Service) bool { return svc.Own != nil })
+}
+
 // Outdated reports whether the previous release has written this unit, and iwx-queued is about to replace it.
 func (s *Site) Outdated() bool {
-	return s != nil && s.MaxWait > 0 && s.Revision < revision && slices.ContainsFunc(s.Services, func(svc Service) bool { return svc.PHP == "" })
+	return s != nil && s.MaxWait > 0 && s.Revision < revision && slices.ContainsFunc(s.Services, func(svc Service) bool { return svc.IsApache() })
 }
 
 // Service is a program that answers on a socket.
 type Service struct {
 	Name    string `json:"name"`          // see host.Paths.SiteSocket
-	PHP     string `json:"php,omitempty"` // version of PHP-FPM; "" for Apache
+	PHP     string `json:"php,omitempty"` // version of PHP-FPM; "" for other programs
 	TLS     bool   `json:"tls,omitempty"` // visitors use HTTPS; only for Apache
 	Client  uint32 `json:"client"`        // the only user who can connect
 	Workers int    `json:"workers"`       // requests that it serves at a time
@@ -76,6 +84,23 @@ type Service struct {
 
 	Localhost bool   `json:"localhost,omitempty"` // its PHP gets the settings of package localhost
 	Flags     string `json:"flags,omitempty"`     // further arguments of PHP-FPM, separated by spaces
+
+	// These are only set for the site's own programs.
+	Own      *site.Program `json:"own,omitempty"`
+	Env      []string      `json:"env,omitempty"` // begins with HOME
+	Restarts int           `json:"restarts,omitempty"`
+}
+
+// IsApache reports whether the service is the site's own Apache.
+func (s *Service) IsApache() bool { return s.PHP == "" && s.Own == nil }
+
+// Environment returns the variables for a site's commands and programs, beginning with HOME.
+func (u Units) Environment(of *site.Site) []string {
+	env := []string{"HOME=" + filepath.Join("/", u.Root, of.Home), "USER=" + of.User, "LOGNAME=" + of.User, "SHELL=/bin/sh"}
+	for _, v := range localhost.CommandEnv(u.Paths, of, SearchPath) {
+		env = append(env, v[0]+"="+v[1])
+	}
+	return env
 }
 
 // ChunkedSuffix turns the path of a PHP socket into that of the socket for requests without a Content-Length.
@@ -86,6 +111,9 @@ const SearchPath = "/usr/local/bin:/usr/bin:/bin"
 
 // Program returns the service's program for messages.
 func (s *Service) Program() string {
+	if s.Own != nil {
+		return s.Own.String()
+	}
 	if s.PHP == "" {
 		return "Apache"
 	}
@@ -110,7 +138,7 @@ func On(root string, web *vhost.Server) Units {
 
 // Needed reports whether a site has services or limits.
 func Needed(spec *site.Spec) bool {
-	return !spec.Deleted && !spec.Suspended && (spec.Pool != "" || spec.HasOwnApache() || spec.InForce.OfProcesses() != site.Limits{})
+	return !spec.Deleted && !spec.Suspended && (spec.Pool != "" || spec.HasOwnApache() || len(spec.Programs) > 0 || spec.InForce.OfProcesses() != site.Limits{})
 }
 
 // For returns the unit of a site, or nil if it needs none.
@@ -147,6 +175,20 @@ func (u Units) For(spec *site.Spec) (*Site, error) {
 		}
 		s.Revision = revision
 		s.Services = append(s.Services, Service{Name: spec.ApacheService(), TLS: spec.Certificate != "", Client: u.WebUser, Workers: site.ApacheThreads, Config: config})
+	}
+	for _, p := range spec.Programs {
+		copies := max(1, p.Copies)
+		p.Directory, p.Copies = cmp.Or(p.Directory, s.Docroot), 0 // Adding a copy does not restart the others.
+		svc := Service{Own: &p, Env: u.Environment(&spec.Site), Restarts: spec.Restarts, Localhost: spec.Localhost}
+		svc.Config = strings.Join(spec.PHPSettings, "\n") // A program reads these when it starts.
+		if p.Web {
+			svc.Name, svc.Client = spec.ApplicationService(), u.WebUser
+			s.Services = append(s.Services, svc)
+		}
+		for i := 0; i < copies && p.IsActiveWorker(); i++ {
+			svc.Name = fmt.Sprint(s.Key, ".", p.Name, ".", i)
+			s.Workers = append(s.Workers, svc)
+		}
 	}
 	return s, nil
 }

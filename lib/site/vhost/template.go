@@ -163,6 +163,7 @@ type Fields struct {
 	KeepsPath    bool     // the path and query of the request are appended to Redirect, which ends in /
 	Proxy        string   // http://HOST:PORT, https://HOST:PORT or unix:PATH that answers all requests; "" for none
 	ProxySocket  string   // the PATH of such a Proxy
+	Application  string   // a unique name if Proxy is the site's web application; "" otherwise
 }
 
 // FieldsOf returns the values that a template gets for a site. Unless root is "", all paths begin with a
@@ -177,18 +178,21 @@ func FieldsOf(root string, one *site.Site) Fields {
 	if one.PHP != "" {
 		f.PHP = mark + one.PHPSocket()
 	}
-	if one.PHP != "" || one.HasOwnApache() || one.Proxy != "" {
+	if one.PHP != "" || one.HasOwnApache() || one.Target() != "" {
 		f.MaxBody, f.MaxWait = one.MaxBody(), one.MaxWait()
 	}
 	if one.HasOwnApache() {
 		f.Own = mark + host.At("").SiteSocket(one.ApacheService())
 	}
+	if one.HasWebApplication() {
+		f.Application = strings.ReplaceAll(one.ApplicationService(), "_", "-")
+	}
 	if one.UsesVarnish() {
 		f.Cache = one.Key()
 	}
-	f.Redirect, f.Proxy = one.Redirect, one.Proxy
+	f.Redirect, f.Proxy = one.Redirect, one.Target()
 	f.KeepsPath = strings.HasSuffix(f.Redirect, "/") && !strings.ContainsAny(f.Redirect, "?#")
-	if socket, is := strings.CutPrefix(one.Proxy, site.UnixTarget); is {
+	if socket, is := strings.CutPrefix(one.Target(), site.UnixTarget); is {
 		f.ProxySocket, f.Proxy = mark+socket, site.UnixTarget+mark+socket
 	}
 	if one.Certificate != "" {

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"syscall"
@@ -24,6 +25,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 )
@@ -38,8 +40,10 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	TLS    bool     `name:"tls" hidden:"" help:"Use TLS for the connections to the web server (internal)."`
-	Server []string `name:"relay" sep:"none" hidden:"" help:"Command line of the web server to relay to, one argument at a time (internal)."`
+	TLS    bool          `name:"tls" hidden:"" help:"Use TLS for the connections to the web server (internal)."`
+	Server []string      `name:"relay" sep:"none" hidden:"" help:"Command line of the web server to relay to, one argument at a time (internal)."`
+	Port   int           `hidden:"" help:"Port of the web application to relay to (internal)."`
+	Drain  time.Duration `hidden:"" help:"Time for the web application's last requests (internal)."`
 
 	Localhost bool `hidden:"" help:"Forward the sites' database connections (internal)."`
 	Cache     bool `hidden:"" help:"Run the page cache (internal)."`
@@ -106,6 +110,7 @@ func (g *grammar) Run(c *cli.Context) error {
 		daemon.Member{Name: "requests", Run: s.WatchRequests},
 		daemon.Member{Name: "caches", Run: s.PruneCaches},
 		daemon.Member{Name: "page cache", Run: s.WatchPageCache},
+		daemon.Member{Name: "releases", Run: s.WatchReleases},
 		daemon.Member{Name: "slices", Run: s.WatchSlices},
 		daemon.Member{Name: "jobs", Run: s.AdoptJobs})
 }
@@ -132,7 +137,7 @@ func runCache(c *cli.Context, config conf.Config) error {
 	return (&pagecache.Cache{Units: units, Memory: memory, Output: c.LogStream()}).Run(c, daemon.Ready)
 }
 
-// relay runs a site's Apache. The daemon has started this process as the site's user, with the socket as file
+// relay runs a site's Apache or web application. The daemon has started this process as the site's user, with the socket as file
 // descriptor 3.
 func (g *grammar) relay(c *cli.Context) error {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM) // a second one must not cut requests short
@@ -150,5 +155,10 @@ func (g *grammar) relay(c *cli.Context) error {
 			return err
 		}
 	}
-	return (&sandbox.Relay{Listener: listener, Argv: g.Server, Output: os.NewFile(2, "output"), Most: site.ApacheThreads, TLS: g.TLS}).Run(c)
+	relay := &sandbox.Relay{Listener: listener, Argv: g.Server, Output: os.NewFile(2, "output"), Most: site.ApacheThreads, TLS: g.TLS, Port: g.Port, Drain: g.Drain}
+	err = relay.Run(c)
+	if exit, is := errors.AsType[*exec.ExitError](err); is && g.Port != 0 && exit.Exited() {
+		return cli.Exit(fault.Code(exit.ExitCode()))
+	}
+	return err
 }

@@ -6,7 +6,6 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
-	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
@@ -59,15 +58,11 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		rows = append(rows[:0], *one)
 	}
-	members, err := server.Store.Statuses(c)
+	members, err := server.Store.Members(c)
 	if err != nil {
 		return err
 	}
-	names := map[string]string{lb.ManagerID: server.Identity.Name}
-	for i := range members {
-		names[members[i].ID] = members[i].Name
-	}
-	jobServer := names[job.ReadLease(server.JobServer).Server]
+	jobServer := jobServerName(server, members)
 
 	var jobs []siteJob
 	listed := map[string]bool{} // the sites of a user share a crontab

@@ -15,7 +15,7 @@ type restartVerb struct {
 	Domain string `arg:"" complete:"site" help:"The site's domain name."`
 }
 
-// Run replaces the site's PHP on every server. It always waits for the nodes that can be reached, since a deployment
+// Run replaces the site's PHP and programs on every server. It always waits for the nodes that can be reached, since a deployment
 // script may delete the old release next.
 func (v *restartVerb) Run(c *cli.Context, server *local.Server) error {
 	editor, row, err := cascade.LockSite(c, server, v.Domain)
@@ -26,8 +26,8 @@ func (v *restartVerb) Run(c *cli.Context, server *local.Server) error {
 	if err := checkActive(&spec); err != nil {
 		return err
 	}
-	if spec.Pool == "" {
-		return fault.Hint(fault.New(fault.Failed, "site %s does not use PHP, so there is nothing to restart", spec.Domain), "iwx-site show %s", spec.Domain)
+	if spec.Pool == "" && len(spec.Programs) == 0 {
+		return fault.Hint(fault.New(fault.Failed, "site %s does not use PHP and has no programs, so there is nothing to restart", spec.Domain), "iwx-site show %s", spec.Domain)
 	}
 	cascade.CountRestart(&spec)
 	ch := &sites.Change{Restart: true}

@@ -80,6 +80,8 @@ func Tool() cli.Tool {
 				iwx-site template check shop`,
 			"template apply": `iwx-site template apply shop --dry-run
 				iwx-site template apply shop --wait`,
+			"program set": `iwx-site program set app.example web --web --dir home/current -- node server.js
+				iwx-site program set shop.example queue --copies 4 --dir home/shop -- php artisan queue:work`,
 			"cron set": `iwx-site cron set example.org crontab
 				echo '*/5 * * * * php public_html/wp-cron.php' | iwx-site cron set example.org -`,
 			"cron show": `iwx-site cron show example.org >crontab`,
@@ -98,7 +100,7 @@ type grammar struct {
 	Edit     editVerb      `cmd:"" help:"Change a site's settings."`
 	Suspend  suspendVerb   `cmd:"" help:"Suspend a site: show a notice instead, and lock its user out."`
 	Resume   resumeVerb    `cmd:"" help:"Resume a suspended site."`
-	Restart  restartVerb   `cmd:"" help:"Restart a site's PHP on all servers, and discard its compiled scripts and cached pages."`
+	Restart  restartVerb   `cmd:"" help:"Restart a site's PHP and programs on all servers, and discard its compiled scripts and cached pages."`
 	Purge    purgeVerb     `cmd:"" help:"Empty a site's page cache and restart its PHP, on all servers."`
 	Cache    cacheVerbs    `cmd:"" help:"Inspect or empty a site's page cache."`
 	Run      runVerb       `cmd:"" help:"Run a command as a site, with its PHP version, settings and limits."`
@@ -117,6 +119,7 @@ type grammar struct {
 	Traffic  trafficVerb   `cmd:"" journal:"no" help:"List requests and bytes sent per site, across all servers."`
 	Template templateVerbs `cmd:"" help:"Manage virtual host templates."`
 	Cron     cronVerbs     `cmd:"" help:"Manage sites' cron jobs."`
+	Program  programVerbs  `cmd:"" help:"Manage sites' web applications and workers."`
 	Apply    applyVerb     `cmd:"" journal:"no" hidden:"" help:"Apply a site change on a node (internal)."`
 
 	// These are former names of the verbs of iwx-database, iwx-backup and iwx-dns.
@@ -148,6 +151,13 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 	case "php":
 		for _, php := range phpfpm.Find(server.Root) {
 			add(php.Version, "")
+		}
+	case "program":
+		sites, _ := server.Store.Sites(c)
+		for i := range sites {
+			for _, p := range sites[i].Programs {
+				add(p.Name, sites[i].Domain)
+			}
 		}
 	case "key":
 		sites, _ := server.Store.Sites(c)

@@ -47,10 +47,11 @@ func PurgeRows(ctx context.Context, editor *sites.Editor, rows []state.SiteRow, 
 	return ApplyNow(ctx, editor, ch, "emptied the page cache of "+human.JoinAtMost(domains, 5), w)
 }
 
-// CountRestart changes the pool of a site so that every server restarts its PHP.
+// CountRestart changes a site so that every server restarts its PHP and its programs.
 func CountRestart(spec *site.Spec) {
-	spec.Restarts++
-	spec.Pool = phpfpm.WithRestarts(spec.Pool, spec.Restarts)
+	if spec.Restarts++; spec.Pool != "" {
+		spec.Pool = phpfpm.WithRestarts(spec.Pool, spec.Restarts)
+	}
 }
 
 // ApplyNow is like Apply, but without flags it still waits for the nodes that can be reached.

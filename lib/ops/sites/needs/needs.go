@@ -38,6 +38,7 @@ type needs struct {
 	cached   string               // a site with a page cache, "" for none
 	shield   string               // a site that needs site.FormatShield, "" for none
 	limited  string               // a site with limits, "" for none
+	programs string               // a site with programs, "" for none
 	shared   string               // a site that shares its user, "" for none
 	sized    string               // a site that sizes its PHP, "" for none
 	extended string               // a site with PHP settings that need site.FormatPrograms, "" for none
@@ -78,6 +79,9 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 		}
 		if spec.InForce.OfProcesses() != (site.Limits{}) && !spec.Suspended {
 			need.limited = spec.Domain
+		}
+		if len(spec.Programs) > 0 && !spec.Suspended {
+			need.programs = spec.Domain
 		}
 		if spec.Additional || len(specs) == 2 && specs[0].UID == specs[1].UID { // or a site is renamed
 			need.shared = spec.Domain
@@ -154,6 +158,8 @@ func (need *needs) checkOwn(n *cluster.Node) error {
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support pm and opcache settings", need.sized, n.Name), "install this version on %s", n.Name)
 	case need.extended != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatPrograms:
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support these PHP settings", need.extended, n.Name), "iwx-node upgrade %s", n.Name)
+	case need.programs != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatPrograms:
+		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support web applications and workers", need.programs, n.Name), "iwx-node upgrade %s", n.Name)
 	case need.cached != "" && n.Status.SiteFormat > 0 && n.Status.SiteFormat < site.FormatCache:
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support --cache", need.cached, n.Name), "install this version on %s", n.Name)
 	case need.shield != "" && n.Status.SiteFormat > 0 && n.Status.SiteFormat < site.FormatShield:

@@ -53,7 +53,8 @@ func (v *view) claimConfigured(alone bool) {
 // innerDir matches the directories that are part of a larger application by convention.
 var innerDir = input.Pattern(`/(public|public_html|pub|web|webroot|www|html|htdocs|httpdocs|docroot|dist|current|releases(/[^/]+)?)$`)
 
-// claimApplication claims the directories around the document root that hold the rest of the application.
+// claimApplication claims the directories around the document root and the programs that hold the rest of the
+// application.
 func (v *view) claimApplication() {
 	s := v.Site
 	if root, _ := v.Resolve(s.RelativeRoot()); s.AppDirs != nil || root != "" && v.Of(s, root) == Foreign {
@@ -63,6 +64,14 @@ func (v *view) claimApplication() {
 		v.paths.add(own, s.Domain, conventional)
 	}
 	resolved, links := v.Resolve(s.RelativeRoot())
+	for _, p := range s.Programs {
+		if dir, via := v.Resolve(p.Directory); p.Directory != "" && dir != "" {
+			for _, name := range append(via, dir) {
+				v.paths.add(name, s.Domain, conventional)
+				links = append(links, name)
+			}
+		}
+	}
 	for _, dir := range append(links, resolved) {
 		for strength := conventional; ; dir = path.Dir(dir) {
 			parent := path.Dir(dir)

@@ -15,6 +15,8 @@ func (p *Plan) checkServed(s *site.Site) error {
 	switch {
 	case s.Suspended:
 		return nil
+	case web == nil && s.HasWebApplication():
+		return fault.New(fault.Usage, `site %s: a web application requires a web server, but site.web_server is "none"`, s.Domain)
 	case web == nil && (s.HasOwnApache() || !s.ServesFiles()):
 		return fault.New(fault.Usage, `site %s: --htaccess own, --redirect and --proxy require a web server, but site.web_server is "none"`, s.Domain)
 	}

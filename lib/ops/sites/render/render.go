@@ -85,6 +85,8 @@ func VHost(server *local.Server, web *vhost.Server, s *site.Site) (string, error
 		return text, nil
 	case s.Proxy != "" && !has(plain):
 		return unsupported("--proxy", ".Proxy")
+	case f.Application != "" && !has(plain):
+		return unsupported("a web application", ".Proxy")
 	case f.Own != "" && !strings.Contains(text, f.Own):
 		return unsupported("--htaccess own", ".Own")
 	case f.Cache != "" && !strings.Contains(text, site.CacheHeader):

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path"
+	"slices"
 
 	"iwx/lib/condition"
 	"iwx/lib/converge"
@@ -14,8 +15,10 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
+	"iwx/lib/site/job"
 	"iwx/lib/site/webconf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
@@ -97,6 +100,9 @@ func checkRules(ctx context.Context, server *local.Server, domain string) (list 
 	var rewriting []string
 	for i := range rows {
 		row := &rows[i]
+		if why, hint := WorkersWait(server, &row.Spec); why != "" && (domain == "" || row.Domain == domain) {
+			list = append(list, siteWarning(&row.Site, "failing", why, hint))
+		}
 		if row.Deleted || row.Suspended || !row.ServesFiles() || domain != "" && row.Domain != domain || ctx.Err() != nil {
 			continue
 		}
@@ -127,4 +133,13 @@ func checkRules(ctx context.Context, server *local.Server, domain string) (list 
 		})
 	}
 	return list, ctx.Err()
+}
+
+// WorkersWait returns a message and a hint if a site has workers to run, and no server is in charge of them.
+func WorkersWait(server *local.Server, s *site.Spec) (why, hint string) {
+	if s.Deleted || s.Suspended || !slices.ContainsFunc(s.Programs, site.Program.IsActiveWorker) || job.ReadLease(server.JobServer).Until > 0 {
+		return "", ""
+	}
+	return "no server is running the workers, which need the same server as the cron jobs",
+		"wait two minutes; if cron(8) is not installed: iwx-queue run --baseline -- " + host.FamilyOf("").Install(host.Cron)
 }
