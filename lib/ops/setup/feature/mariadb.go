@@ -41,6 +41,8 @@ func mariaDBSettings(machineID []byte, memory uint64) []string {
 		"rpl_semi_sync_master_timeout = 1000",
 		"rpl_semi_sync_master_wait_no_slave = 0",
 		"event_scheduler = ON",
+		"loose_tcp_keepalive_time = 60", // Otherwise the transactions of a lost node keep their locks for two hours.
+		"loose_tcp_keepalive_interval = 5",
 	}
 }
 
