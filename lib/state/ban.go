@@ -90,5 +90,8 @@ func (s *Store) ExpireBans(ctx context.Context, now time.Time) error {
 
 // LimitsLogins reports whether a site has a limit on logins or a shield.
 func (s *Store) LimitsLogins(ctx context.Context) (bool, error) {
-	return getOne[bool](ctx, s, `SELECT EXISTS (SELECT 1 FROM site WHERE json_extract(spec, '$.login_limit') IS NOT NULL OR json_extract(spec, '$.shield'))`)
+	return getOne[bool](ctx, s, `SELECT EXISTS (`+guardedSites+`)`)
 }
+
+const guardedSites = `SELECT domain FROM site
+	WHERE coalesce(json_extract(spec, '$.login_limit'), json_extract(spec, '$.shield')) IS NOT NULL`

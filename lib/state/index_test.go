@@ -19,6 +19,7 @@ func TestIndexes(t *testing.T) {
 		`SELECT uid FROM site`:                                          "COVERING INDEX",
 		siteOutlines:                                                    "COVERING INDEX site_here_outline",
 		acmeDue:                                                         "site_challenges",
+		guardedSites:                                                    "site_login_limit",
 		deletedSites:                                                    "site_deleted",
 		secureSites:                                                     "site_certificate",
 		dropCertificates:                                                "SEARCH site USING COVERING INDEX site_certificate",

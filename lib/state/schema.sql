@@ -1,4 +1,4 @@
--- Schema 36, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 37, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -422,7 +422,8 @@ BEGIN UPDATE zones_revision SET revision = revision + 1; END;
 CREATE TRIGGER site_limited_mail AFTER UPDATE OF spec ON site
 WHEN json_extract(old.spec, '$.mail_hourly') IS NOT json_extract(new.spec, '$.mail_hourly')
 BEGIN UPDATE mail_revision SET revision = hex(randomblob(8)); END;
-CREATE INDEX site_login_limit ON site (domain) WHERE json_extract(spec, '$.login_limit') IS NOT NULL;
+CREATE INDEX site_login_limit ON site (domain)
+WHERE coalesce(json_extract(spec, '$.login_limit'), json_extract(spec, '$.shield')) IS NOT NULL;
 CREATE INDEX site_query_timeout ON site (domain) WHERE json_extract(spec, '$.query_timeout') > 0;
 CREATE INDEX site_seq ON site (seq);
 CREATE TRIGGER site_suspended_mail AFTER UPDATE OF spec ON site
