@@ -383,7 +383,7 @@ type PulseRequest struct {
 
 // PulseAnswer answers a PulseRequest.
 type PulseAnswer struct {
-	// Out says why the node's self-test keeps it out of the pools of an external balancer, by the name of the service.
+	// Out is what the node tells an external balancer; see lb.View.EndpointAnswers.
 	Out map[string]string `json:"out,omitempty"`
 }
 

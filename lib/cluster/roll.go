@@ -59,10 +59,6 @@ type Balancer interface {
 	Poke()
 }
 
-// blindWait is the time in which an external balancer, which asks every few seconds, sees
-// that a node is drained.
-const blindWait = 10 * time.Second
-
 // mustWait reports whether the node has to wait for its turn. A node that joined after the entry
 // was queued does not: it replays the entry as baseline, and has no clients yet.
 func (r *Roll) mustWait(n *Node) bool { return r.awaits(n) && !r.passes(n) && !r.mayHaveBegun(n) }
@@ -234,8 +230,7 @@ func (r *round) back(t *Turn) bool {
 	return len(share.In) == 0 || wait.Since(share.Checked, r.now) < wait.Since(t.Since, r.now)
 }
 
-// drained reports whether the drain of a turn is complete: the node has no connections left. If they cannot
-// be counted (lb.Participation.Uncounted), the drain is complete after blindWait.
+// drained reports whether the drain of a turn is complete: the node has no connections left.
 func (r *round) drained(t *Turn) bool {
 	share, member := r.shares[t.Node]
 	switch {
@@ -243,8 +238,6 @@ func (r *round) drained(t *Turn) bool {
 		return true
 	case !r.sharesKnown:
 		return false
-	case share.Uncounted:
-		return share.Current && wait.Since(t.Since, r.now) >= blindWait
 	}
 	return !member || share.Drained()
 }

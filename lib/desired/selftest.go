@@ -24,7 +24,7 @@ func (c *Cluster) SelfTestDir() string {
 func (c *Cluster) addSelfTest(profile *items, id string, addr netip.Addr) {
 	serves := func(plain, secure uint16) bool {
 		return addr.IsValid() && c.hasPolicy(func(p *lb.Policy) bool {
-			return p.HasMember(id) && !p.Check.Proxy && (p.ServerPort == plain || p.ServerPort == secure)
+			return p.MayUse(id) && !p.Check.Proxy && (p.ServerPort == plain || p.ServerPort == secure)
 		})
 	}
 	var spec selftest.Spec

@@ -90,23 +90,6 @@ func (j *Judge) Decide(tests []Tested, now time.Time) map[string]map[string]Bloc
 	return blocks
 }
 
-// OutBySelfTest returns why a server's self-test removes it from pools, by the name of the service. It applies the same
-// limits as Desired, for an external balancer, which asks each server separately.
-func (v *View) OutBySelfTest(id string) (out map[string]string) {
-	if !slices.ContainsFunc(v.Servers, func(s Server) bool { return s.ID == id && len(s.SelfTest) > 0 }) {
-		return nil
-	}
-	out = map[string]string{}
-	for i := range v.Setup.Policies {
-		for _, m := range v.pool(&v.Setup.Policies[i]).members {
-			if m.ID == id && m.selfTest.Evict && !m.keptDespiteFailure {
-				out[v.Setup.Policies[i].Name()] = m.selfTest.Reason
-			}
-		}
-	}
-	return out
-}
-
 // behind returns why a server is worse than another for a group of services, or "" if it is not: the other passes a
 // step that it fails, and fails none that it passes.
 func behind(own []health.Step, all [][]health.Step, group string) (reason string) {

@@ -108,7 +108,7 @@ func TestOverloadedManagerRemovesNoNode(t *testing.T) {
 	}
 }
 
-func TestSelfTestsRemoveAtMostHalf(t *testing.T) {
+func TestSelfTestsRemoveAllBrokenServers(t *testing.T) {
 	for _, external := range []bool{false, true} {
 		v := scene(3).tell("UUUU")
 		v.Setup.External = external
@@ -117,15 +117,17 @@ func TestSelfTestsRemoveAtMostHalf(t *testing.T) {
 		}
 		out := 0
 		for _, s := range v.Servers {
-			out += len(v.OutBySelfTest(s.ID))
+			if v.EndpointAnswers(s.ID)["http"] != "" {
+				out++
+			}
 		}
 		table, _ := v.Desired()
 		for _, service := range table {
-			if service.serving() != 2 {
+			if service.serving() != 1 {
 				t.Errorf("the engine has %+v", service.Servers)
 			}
 		}
-		if out != 2 || !external && len(table) != 1 {
+		if out != 3 || !external && len(table) != 1 {
 			t.Errorf("external %v: %d of 4 servers are out of %d services", external, out, len(table))
 		}
 	}

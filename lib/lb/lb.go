@@ -99,6 +99,20 @@ func (p *Policy) String() string {
 	return fmt.Sprintf("%s on %s", p.Service, p.VIP)
 }
 
+// ScheduledWeight is like Weight, but the same for all serving members if the scheduler is unweighted. HAProxy has
+// only weighted ones.
+func (p *Policy) ScheduledWeight(id string) int {
+	if p.Weight(id) > 0 && (p.Scheduler == "rr" || p.Scheduler == "lc") {
+		return DefaultWeight
+	}
+	return p.Weight(id)
+}
+
+// MayUse reports whether the server with this id is a member or the fallback, so that its health matters.
+func (p *Policy) MayUse(id string) bool {
+	return p.HasMember(id) || id == ManagerID && p.Fallback == ToManager
+}
+
 // HasMember reports whether the policy may use the server with this id.
 func (p *Policy) HasMember(id string) bool { return len(p.Only) == 0 || slices.Contains(p.Only, id) }
 
@@ -147,6 +161,8 @@ type Server struct {
 
 	// Blocked has the paths by which the server must get no clients, whatever its checks say.
 	Blocked map[Path]Block
+
+	Drained map[string]int // see health.Pulse
 }
 
 // Path is a way for clients to reach a server.

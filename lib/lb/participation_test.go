@@ -53,10 +53,10 @@ func TestParticipation(t *testing.T) {
 			setup: func(s *Setup) { s.Stopped = true }, report: func(r *Report) { r.Stopped = true },
 			member: func(m *MemberReport) { m.In = false }, want: Participation{Current: true},
 		},
-		"external, not seen": {setup: func(s *Setup) { s.External = true }, want: Participation{Uncounted: true, Out: pool}},
+		"external, not seen": {setup: func(s *Setup) { s.External = true }, want: Participation{Out: pool}},
 		"external": {
 			setup: func(s *Setup) { s.External = true }, report: func(r *Report) { r.External = true },
-			member: func(m *MemberReport) { m.In, m.Verdict.State = false, health.Up }, want: Participation{Current: true, Uncounted: true, In: pool},
+			member: func(m *MemberReport) { m.In, m.Verdict.State = false, health.Up }, want: Participation{Current: true, In: pool},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -2,6 +2,7 @@ package lb
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -24,11 +25,10 @@ type View struct {
 // Desired returns the table that the engine should have, and a report for every policy. It is a pure function.
 //
 // The rules are:
-//   - A server gets new connections while its check passes. A hard failure takes it out.
-//   - A self-test that fails unlike those of other servers is a soft failure.
-//   - Soft failures take out at most half of a pool, the oldest failures first: a wrong check is more likely
-//     than the failure of all servers.
-//   - A broken or outdated server gets no new connections while others can take them.
+//   - Everything that is known about a server's health gives it one grade, and the members with the best grade get
+//     the new connections. So a fault that all of them share removes none, unless they refuse connections.
+//   - If the best members fail and the manager is a healthier fallback, it takes over.
+//   - Members that are only outdated or slow stay as far as needed to keep a third of the pool.
 //   - A drained server has weight 0, and keeps its connections while it answers.
 //   - When no server is left for new connections, the policy's fallback applies.
 //   - While balancing is stopped, only the manager is used. With an external balancer, the table is empty.
@@ -57,7 +57,11 @@ func (v *View) Desired() (Table, []ServiceReport) {
 		for j, m := range pool.members {
 			r := MemberReport{
 				Server: m.ID, Name: m.Name, Addr: m.used.addr, Manager: m.Manager, Verdict: m.verdict,
-				Reason: m.reason, Broken: m.fault != faultless || m.selfTest.Evict, Draining: m.draining, KeptDespiteFailure: m.keptDespiteFailure, Spare: m.spare, In: m.in, Weight: m.had.Weight,
+				Reason: m.reason, Broken: m.incomplete || m.selfTest.Evict, Draining: m.draining, Spare: m.spare,
+				KeptDespiteFailure: m.eligible() && !m.avoided && m.grade != healthy, In: m.in, Weight: m.had.Weight,
+			}
+			if v.Setup.External && m.draining {
+				v.reportExternalDrain(p, m, &r)
 			}
 			r.Others = lists.Map(m.others, func(d destination) netip.AddrPort { return d.addr })
 			r.Pending = !v.Setup.External && v.Actual != nil && r.Weight == 0 && servers[r.Addr].Weight > 0
@@ -84,46 +88,40 @@ type member struct {
 	had    Real // the values that the engine has
 
 	// What is known about it.
-	verdict   health.Verdict
-	selfTest  Block
-	condition condition
-	fault     faultiness
-	reason    string // why it should get no new connections although its checks pass
-	weight    int    // by the policy
-	draining  bool
+	verdict    health.Verdict
+	selfTest   Block
+	grade      grade
+	incomplete bool   // Server.Broken or Outdated applies, so it can still finish its open connections
+	barred     bool   // it may not be added yet, or cannot be reached
+	reason     string // why it should get no new connections although its checks pass
+	weight     int    // by the policy
+	draining   bool
 
 	// What follows for it beside the others.
-	keptDespiteFailure bool // it fails softly or has a fault, and gets new connections since too few others can take them
-	avoided            bool // it has a fault, and others get its new connections
-	spare              bool // it waits until the one server of its policy fails
+	avoided bool // healthier servers get its new connections
+	spare   bool // it waits until the one server of its policy fails
 }
 
-// condition says whether a member works, by its checks and its mounts.
-type condition int
+// grade is the health of a member, from best to worst.
+type grade int
 
 const (
-	excluded   condition = iota // it may not be added yet, or cannot be reached
-	failedHard                  // no rule keeps it
-	failedSoft                  // a rule may keep it
-	healthy
+	healthy  grade = iota
+	outdated       // some sites may be missing
+	suspect        // its check fails or has not run, which may be the fault of the check
+	broken         // its self-test, its storage or a program that the sites need has failed
+	silent         // it does not respond to the manager at all
+	dead           // its check has failed hard
 )
 
-// faultiness orders the faults that checks do not find.
-type faultiness int
+// takesNew reports whether the policy's clients get new connections to the member.
+func (m *member) takesNew() bool { return m.eligible() && !m.avoided && !m.spare }
 
-const (
-	faultless faultiness = iota
-	outdated             // Server.Outdated: some sites may be missing
-	broken               // Server.Broken: the service fails its clients
-)
+// wanted reports whether the administrator wants the member to get new connections.
+func (m *member) wanted() bool { return m.weight > 0 && !m.draining }
 
-// takesNew decides whether the server takes traffic: whether the policy's clients get new connections to it.
-func (m *member) takesNew() bool {
-	return m.wanted() && (m.condition == healthy || m.keptDespiteFailure)
-}
-
-// wanted reports whether the member should get new connections while it works.
-func (m *member) wanted() bool { return m.weight > 0 && !m.draining && !m.avoided && !m.spare }
+// eligible reports whether the member gets new connections if no other is healthier.
+func (m *member) eligible() bool { return m.wanted() && !m.barred && m.grade < dead }
 
 // stays reports whether the engine should have the member.
 //
@@ -133,11 +131,9 @@ func (m *member) wanted() bool { return m.weight > 0 && !m.draining && !m.avoide
 // connections do not hang.
 func (m *member) stays() bool {
 	answers := m.verdict.Last.Outcome != health.TimedOut && m.verdict.Last.Outcome != health.Unreachable
-	return m.condition == healthy || m.keptDespiteFailure || m.in && !m.wanted() && m.condition > excluded && answers
+	works := m.verdict.State != health.Down && m.Unfit == "" && !m.selfTest.Evict
+	return !m.barred && (works || m.eligible() && !m.avoided || m.in && answers && (!m.wanted() || m.incomplete && m.grade < dead))
 }
-
-// mayBeIn reports whether the engine has the member already, or may get it.
-func (m *member) mayBeIn() bool { return m.in || m.Unfit == "" && m.Unready == "" }
 
 // pool returns the servers of a policy as they are now, and decides which of them take new connections.
 func (v *View) pool(p *Policy) *pool {
@@ -147,25 +143,24 @@ func (v *View) pool(p *Policy) *pool {
 			pool.members = append(pool.members, v.member(p, s, pool.forwarding))
 		}
 	}
-	able := pool.keepHalf()
-	pool.avoidFaulty(able)
+	pool.preferHealthiest()
 	return pool
 }
 
-// member returns the state of a server in a policy: its address, verdict, condition and weight, and whether
+// member returns the state of a server in a policy: its address, verdict, grade and weight, and whether
 // the engine has it.
 func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
-	m := &member{Server: s, selfTest: s.SelfTest[p.proxiable().Name]}
+	m := &member{Server: s, selfTest: s.SelfTest[p.proxiable().Name], weight: p.Weight(s.ID), draining: v.Setup.drains(p, s.ID)}
 	m.reason = cmp.Or(s.Unfit, s.Broken[p.Service], s.Unready, m.selfTest.Reason)
 	switch {
 	case s.Broken[p.Service] != "":
-		m.fault = broken
+		m.grade, m.incomplete = broken, true
 	case s.Outdated != "" && p.Check.Kind.Web():
-		m.fault, m.reason = outdated, cmp.Or(m.reason, s.Outdated)
+		m.grade, m.incomplete, m.reason = outdated, true, cmp.Or(m.reason, s.Outdated)
 	}
 	destinations := s.destinations(p, f)
 	if len(destinations) == 0 {
-		m.reason = "it has no address in the same family as " + p.VIP.String()
+		m.barred, m.reason = true, "it has no address in the same family as "+p.VIP.String()
 		return m
 	}
 	// Use one of the server's addresses, and classify the server by the verdict for that address.
@@ -178,73 +173,84 @@ func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
 	m.had, m.in = v.Actual[p.Key()].Servers[m.used.addr]
 	block, blocked := s.Blocked[Path{p.VIP, f}]
 	m.reason = cmp.Or(m.reason, block.Reason)
-	switch {
-	case blocked && (!m.in || block.Evict), !m.in && (s.Unready != "" || m.selfTest.Reason != "" && !m.selfTest.Evict && !v.Setup.External || m.verdict.State == health.Unknown):
-		m.condition = excluded
-	case m.verdict.State == health.Down && m.verdict.Hard:
-		m.condition = failedHard
-	case m.verdict.State == health.Down, s.Unfit != "", m.selfTest.Evict:
-		m.condition = failedSoft
-	default:
-		m.condition = healthy
+
+	// With an external balancer, only the server's endpoint knows whether it has been added.
+	unready := !v.Setup.External && (s.Unready != "" || m.selfTest.Reason != "" && !m.selfTest.Evict)
+	unchecked := m.verdict.State == health.Unknown
+	m.barred = block.Evict || !m.in && (blocked || unready || unchecked || s.Unfit != "")
+	switch down := m.verdict.State == health.Down; {
+	case down && m.verdict.Hard:
+		m.grade = dead
+	case down && m.verdict.Last.Silent():
+		m.grade = silent
+	case s.Unfit != "" || m.selfTest.Evict:
+		m.grade = broken
+	case down, unchecked && (!m.in || !p.HasMember(s.ID)):
+		m.grade = max(m.grade, suspect)
 	}
-	m.weight, m.draining = p.Weight(s.ID), v.Setup.drains(p, s.ID)
 	return m
 }
 
-// keepHalf limits soft failures to taking out half of the candidates, and marks the other failing members as
-// kept. Candidates are the wanted members that are healthy or fail softly; it returns their number. A service
-// that has never worked, as before its first site, is no candidate while another one is healthy.
-func (p *pool) keepHalf() (candidates int) {
-	var failing []*member
-	anyHealthy := slices.ContainsFunc(p.members, func(m *member) bool { return m.wanted() && m.condition == healthy })
+// preferHealthiest marks the members as avoided that are less healthy than another member or the fallback.
+func (p *pool) preferHealthiest() {
+	eligible, best := lists.Filter(p.members, (*member).eligible), silent
+	for _, m := range eligible {
+		best = min(best, m.grade)
+	}
+	if m := p.manager(); m != nil && p.policy.Fallback == ToManager && best > outdated {
+		best = min(best, m.grade)
+	}
 	for _, m := range p.members {
-		if !m.wanted() || m.condition < failedSoft || anyHealthy && m.verdict.New {
-			continue
-		}
-		candidates++
-		if m.condition == failedSoft {
-			failing = append(failing, m)
-		}
+		m.avoided = m.grade > best
 	}
-	// Take out those that may not serve anyway, then those whose checks fail, and those that fail for longest.
-	slices.SortStableFunc(failing, func(a, b *member) int {
-		return cmp.Or(trueFirst(!a.mayBeIn(), !b.mayBeIn()), trueFirst(a.verdict.State == health.Down, b.verdict.State == health.Down),
-			a.verdict.Since.Compare(b.verdict.Since))
+
+	// One queue entry can halt all nodes, and a rush of visitors can slow them all down. The last few healthy servers
+	// would then collapse under the whole load.
+	serving := len(lists.Filter(eligible, (*member).takesNew))
+	slices.SortStableFunc(eligible, func(a, b *member) int {
+		return cmp.Or(cmp.Compare(b.grade, a.grade), a.verdict.Since.Compare(b.verdict.Since))
 	})
-	for _, m := range failing[min(candidates/2, len(failing)):] {
-		m.keptDespiteFailure = m.mayBeIn()
+	for _, m := range slices.Backward(eligible) {
+		slow := m.grade == suspect && m.verdict.Last.Outcome == health.TimedOut && !m.verdict.New
+		if m.avoided && (m.grade == outdated || slow) && serving > 0 && 3*serving < len(eligible) {
+			m.avoided = false
+			serving++
+		}
 	}
-	return candidates
 }
 
-// avoidFaulty marks broken and outdated members as avoided, the worst first, if better members can take their
-// new connections; otherwise as kept. For a broken service, one better member or the manager as the fallback is
-// enough. An outdated server is avoided only while a third of the candidates is left, because one faulty entry
-// of the queue can halt all nodes. candidates is the number of members that could take connections.
-func (p *pool) avoidFaulty(candidates int) {
-	var serving []*member
-	canFallBack := false // the manager would be better than a broken service
-	for _, m := range p.members {
-		if m.takesNew() {
-			serving = append(serving, m)
-		}
-		canFallBack = canFallBack || m.Manager && m.condition == healthy && m.fault < broken && p.policy.Fallback == ToManager
-	}
-	slices.SortStableFunc(serving, func(a, b *member) int { return cmp.Compare(b.fault, a.fault) })
-	remaining := len(serving)
-	for i, m := range serving {
-		if m.fault == faultless {
-			break
-		}
-		isBetter := func(other *member) bool { return other.fault < m.fault && other.condition >= m.condition }
-		hasBetter := slices.ContainsFunc(serving[i:], isBetter) || m.fault == broken && canFallBack
-		m.avoided = hasBetter && (m.fault == broken || 3*(remaining-1) >= candidates)
-		m.keptDespiteFailure = !m.avoided
-		if m.avoided {
-			remaining--
+// manager returns the manager, even if it is not a member of the policy, or nil if the policy cannot reach it.
+func (p *pool) manager() *member {
+	if i := slices.IndexFunc(p.view.Servers, func(s Server) bool { return s.Manager }); i >= 0 {
+		if m := p.view.member(p.policy, &p.view.Servers[i], p.forwarding); m.used.addr.IsValid() {
+			return m
 		}
 	}
+	return nil
+}
+
+// EndpointAnswers returns what a server's health endpoint should tell an external balancer, by the name of the service:
+// why healthier servers get its connections, or "" if there are none. The endpoint's own check decides about services
+// that are left out, since the balancer may reach a server that the manager cannot.
+func (v *View) EndpointAnswers(id string) map[string]string {
+	answers := map[string]string{}
+	var undecided []string
+	for i := range v.Setup.Policies {
+		name := v.Setup.Policies[i].Name()
+		for _, m := range v.pool(&v.Setup.Policies[i]).members {
+			switch {
+			case m.ID != id || !m.used.addr.IsValid() || answers[name] != "":
+			case m.avoided && (m.incomplete || m.selfTest.Evict) && m.reason != "":
+				answers[name] = m.reason
+			case m.avoided || m.barred:
+				undecided = append(undecided, name)
+			default:
+				answers[name] = ""
+			}
+		}
+	}
+	maps.DeleteFunc(answers, func(name, why string) bool { return why == "" && slices.Contains(undecided, name) })
+	return answers
 }
 
 // choose returns the index of the destination to use for a server: the first whose check passes; else the
@@ -272,17 +278,6 @@ func (v *View) verdict(p *Policy, s *Server, d destination) health.Verdict {
 	return verdict
 }
 
-// trueFirst compares for a sorting order in which true comes before false.
-func trueFirst(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return -1
-	}
-	return 1
-}
-
 // chooseOneServer picks the active server for each policy with OneServer, and marks its other servers as spare.
 // It prefers the same server for all these policies, because delivery, POP3 and IMAP write to one mailbox. The
 // order is: the server that is healthy in most of them; then the server active in most of them now, so
@@ -302,7 +297,7 @@ func chooseOneServer(pools []*pool) {
 			}
 			candidates[p] = append(candidates[p], m)
 			c := scores[m.ID]
-			if !m.keptDespiteFailure {
+			if m.grade == healthy {
 				c.works++
 			}
 			if m.had.Weight > 0 {
@@ -315,7 +310,7 @@ func chooseOneServer(pools []*pool) {
 	for _, members := range candidates {
 		slices.SortStableFunc(members, func(a, b *member) int {
 			x, y := scores[a.ID], scores[b.ID]
-			return cmp.Or(trueFirst(!a.keptDespiteFailure, !b.keptDespiteFailure), cmp.Compare(y.works, x.works), cmp.Compare(y.has, x.has), cmp.Compare(y.weight, x.weight))
+			return cmp.Or(cmp.Compare(a.grade, b.grade), cmp.Compare(y.works, x.works), cmp.Compare(y.has, x.has), cmp.Compare(y.weight, x.weight))
 		})
 		for _, m := range members[1:] {
 			m.spare = true
@@ -350,8 +345,8 @@ func (p *pool) servers() (servers map[netip.AddrPort]Real, fallback Fallback) {
 		p.addManager(servers)
 	case ToAll: // except those that more than a failed check keeps out
 		for _, m := range p.members {
-			if m.wanted() && m.condition > excluded && m.mayBeIn() {
-				servers[m.used.addr] = m.real(p.steps(m.weight))
+			if m.wanted() && !m.barred {
+				servers[m.used.addr] = m.real(p.steps(p.policy.ScheduledWeight(m.ID)))
 			}
 		}
 	}
@@ -365,7 +360,7 @@ func (p *pool) startingWeight(m *member) int {
 		// In steps of ten percent, so that a slow start takes ten changes.
 		share = m.verdict.WeightPercent(p.policy.Check.Slow, p.view.Now) / 10 * 10
 	}
-	return p.steps(m.weight * share / 100)
+	return p.steps(p.policy.ScheduledWeight(m.ID) * share / 100)
 }
 
 // steps rounds a weight as the scheduler needs it, to at least one step.
@@ -385,13 +380,7 @@ func (m *member) real(weight int) Real {
 // addManager adds the manager to servers as the fallback, even if it is no member of the policy or has weight
 // 0.
 func (p *pool) addManager(servers map[netip.AddrPort]Real) {
-	for i := range p.view.Servers {
-		s := &p.view.Servers[i]
-		destinations := s.destinations(p.policy, p.forwarding)
-		if s.Manager && len(destinations) > 0 {
-			d := destinations[p.view.choose(p.policy, s, destinations)]
-			weight := cmp.Or(p.policy.Weight(s.ID), DefaultWeight)
-			servers[d.addr] = Real{Name: s.Name, Weight: weight, Local: true, Proxy: d.proxy}
-		}
+	if m := p.manager(); m != nil {
+		servers[m.used.addr] = m.real(cmp.Or(m.weight, DefaultWeight))
 	}
 }

@@ -2,8 +2,6 @@ package lb
 
 import (
 	"fmt"
-	"maps"
-	"math/rand/v2"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -128,35 +126,35 @@ func TestDesired(t *testing.T) {
 		{"all but one refused", "HUH", "web1=100"},
 		{"all refused: the manager", "HHH", "manager=100 | manager"},
 		{"one silent", "UUS", "manager=100 web1=100"},
-		{"two silent: half of three is one, the longest", "USS", "manager=100 web2=100"},
-		{"all silent: the last ones stay", "SSS", "web1=100 web2=100"},
+		{"two fail their checks", "USS", "manager=100"},
+		{"a check that fails everywhere removes nobody", "SSS", "manager=100 web1=100 web2=100"},
 		{"of two that are left, one may go", "HSU", "web2=100"},
 		{"the last is not taken out softly", "HHS", "web2=100"},
-		{"softly down, and not in: half stays, or comes", "sss", "web1=100 web2=100"},
+		{"it also brings back those that were out", "sss", "manager=100 web1=100 web2=100"},
 		{"nothing known, nothing there", "??u", "web2=100"},
 		{"unready, and in", "UUR", "manager=100 web1=100 web2=100"},
 		{"unready, and not in", "UUr", "manager=100 web1=100"},
-		{"unfit counts as soft", "UFF", "manager=100 web2=100"},
+		{"two are unfit", "UFF", "manager=100"},
 		{"unfit is not brought in while others are", "uuf", "manager=100 web1=100"},
 		{"unfit is the manager, and out", "FUU", "web1=100 web2=100"},
 		{"unfit is the manager, and the last: it stays", "FHH", "manager=100"},
 		{"unfit is the manager, out and the last: it answers all the same", "fHH", "manager=100 | manager"},
 		{"unfit is not added, be it the last", "HHf", "manager=100 | manager"},
-		{"unfit that is out counts among the half", "FfF", "manager=100 web2=100"},
+		{"all are unfit, and one is out already", "FfF", "manager=100 web2=100"},
 		{"a broken service gets no new connections", "UPU", "manager=100 web1=0 web2=100"},
 		{"a broken service that was out comes without connections", "UUp", "manager=100 web1=100 web2=0"},
-		{"a broken service is better than none", "HPs", "web1=100"},
-		{"a broken service that fails its check too is no better", "BBU", "web1=0 web2=100"},
+		{"a failed check is better than a broken service", "HPs", "web1=0 web2=100"},
+		{"a broken service that fails its check too is no better", "BBU", "manager=0 web1=0 web2=100"},
 		{"the manager is the fallback of a broken service", "0PD", "manager=100 web1=0 web2=0 | manager"},
 		{"all are broken", "PPp", "manager=100 web1=100 web2=100"},
 		{"another service is broken", "OOo", "manager=100 web1=100 web2=100"},
 		{"two have no site yet", "UNN", "manager=100"},
-		{"none has worked yet: a wrong check", "NNN", "web1=100 web2=100"},
+		{"none has worked yet: a wrong check", "NNN", "manager=100 web1=100 web2=100"},
 		{"one works, one has no site yet, one is silent", "UNS", "manager=100"},
 		{"one lacks the latest sites", "UUL", "manager=100 web1=100 web2=0"},
 		{"two lack the latest sites", "ULL", "manager=100 web1=0 web2=0"},
-		{"one lacks the latest sites, and the others fail", "SSL", "web1=100 web2=100"},
-		{"a broken service that works is no worse than one that fails", "SSP", "web1=100 web2=100"},
+		{"one lacks the latest sites, and the others fail", "SSL", "web2=100"},
+		{"a wrong check does not favour a broken service", "SSP", "manager=100 web1=100 web2=0"},
 		{"all lack the latest sites", "0LL", "manager=0 web1=100 web2=100"},
 		{"drained", "UUD", "manager=100 web1=100 web2=0"},
 		{"all drained: the manager", "DDD", "manager=100 web1=0 web2=0 | manager"},
@@ -334,60 +332,23 @@ func TestDrainOfOneService(t *testing.T) {
 	}
 }
 
-// With random pools, at most half of the members are removed softly, members with hard failures are
-// removed, and a second call of Desired changes nothing.
-func TestDesiredRandom(t *testing.T) {
-	letters := []byte("UuHhSs?RrFfDd0Tt")
-	for seed := range uint64(3000) {
-		r := rand.New(rand.NewPCG(seed, 2))
-		story := make([]byte, 1+r.IntN(7))
-		for i := range story {
-			story[i] = letters[r.IntN(len(letters))]
-		}
-		v := scene(len(story) - 1).tell(string(story))
-		v.Setup.Policies[0].Fallback = []Fallback{ToManager, ToAll, ToNone}[r.IntN(3)]
-		if err := v.breach(); err != nil {
-			t.Fatalf("seed %d, %s, %s: %v", seed, story, v.Setup.Policies[0].Fallback, err)
-		}
+func TestSlowServersKeepAThirdOfThePool(t *testing.T) {
+	v := scene(5).tell("USSSSS")
+	for id, verdict := range v.Verdicts {
+		verdict.Last = health.Result{Outcome: health.TimedOut, Reason: "connected, no response within 2s"}
+		v.Verdicts[id] = verdict
+	}
+	if got := v.outcome(); got != "manager=100 web5=100" {
+		t.Error(got)
 	}
 }
 
-// breach returns the rule that Desired has broken.
-func (v *View) breach() error {
-	key := v.Setup.Policies[0].Key()
-	table, reports := v.Desired()
-	servers, able, out := table[key].Servers, 0, 0
-	for _, m := range reports[0].Members {
-		_, in := servers[m.Addr]
-		barred := v.barred(m)
-		if m.Verdict.Hard && in && servers[m.Addr].Weight > 0 && reports[0].InForce == "" {
-			return fmt.Errorf("%s failed hard, and is in", m.Name)
-		}
-		if barred && in && reports[0].InForce != "manager" {
-			return fmt.Errorf("%s may not be added, and is", m.Name)
-		}
-		if m.Draining || v.Setup.Policies[0].Weight(m.Server) == 0 || m.Verdict.Hard || barred || !m.In && m.Verdict.State == health.Unknown {
-			continue
-		}
-		able++
-		if !in {
-			out++
+func TestUnweightedSchedulers(t *testing.T) {
+	for scheduler, want := range map[string]string{"rr": "100", "lc": "100", "wrr": "200", "wlc": "200"} {
+		v := scene(2).tell("UUU")
+		v.Setup.Policies[0].Scheduler, v.Setup.Policies[0].Weights = scheduler, map[string]int{"id1": 0, "id2": 200}
+		if got := v.outcome(); got != "manager=100 web1=0 web2="+want {
+			t.Errorf("%s: %s", scheduler, got)
 		}
 	}
-	if out > able/2 {
-		return fmt.Errorf("%d of %d are out softly: %v", out, able, servers)
-	}
-	if able > 0 && reports[0].InForce != "" {
-		return fmt.Errorf("%d can serve, and the fallback is in force", able)
-	}
-	v.Actual = table
-	if again, _ := v.Desired(); !maps.EqualFunc(again, table, func(a, b Virtual) bool { return reflect.DeepEqual(a, b) }) {
-		return fmt.Errorf("first %v, then %v", table, again)
-	}
-	return nil
-}
-
-func (v *View) barred(m MemberReport) bool {
-	i := slices.IndexFunc(v.Servers, func(s Server) bool { return s.ID == m.Server })
-	return (v.Servers[i].Unready != "" || v.Servers[i].Unfit != "") && !m.In
 }

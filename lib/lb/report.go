@@ -59,6 +59,10 @@ type MemberReport struct {
 	Active             int              `json:"active"`            // connections
 	Other              int              `json:"other"`
 	Total              uint64           `json:"total,omitempty"` // see Sessions
+
+	// These describe a drain behind an external balancer.
+	Unnoticed bool `json:"unnoticed,omitempty"` // the balancer may not have seen it yet
+	Uncounted bool `json:"uncounted,omitempty"` // the server does not report its connections
 }
 
 // addrs returns all addresses at which the member is, or was, reached.
@@ -71,7 +75,6 @@ type Participation struct {
 	Checked         time.Time // the oldest of the last checks of those services
 	Out             []string  // virtual services that should send it new connections and do not, as when its check fails
 	OpenConnections []string  // the connections that it still has where it is drained, "http on 192.0.2.10: 3"
-	Uncounted       bool      // its connections cannot be counted: an external balancer has them
 }
 
 // Drained reports whether the server gets no new connections, and has none left as far as
@@ -91,17 +94,17 @@ func (s *Setup) Participation(r *Report) map[string]Participation {
 		for _, m := range r.Services[i].Members {
 			share, known := shares[m.Server]
 			if !known {
-				share = Participation{Current: current, Uncounted: s.External}
+				share = Participation{Current: current}
 			}
 			// Does it get new connections, or would it if the one server of the policy failed?
 			getsNew := m.In && m.Weight > 0 || m.Spare
 			if s.External {
-				getsNew = !m.Broken && (m.Verdict.State == health.Up || m.Verdict.State == health.Starting)
+				getsNew = m.KeptDespiteFailure || !m.Broken && (m.Verdict.State == health.Up || m.Verdict.State == health.Starting)
 			}
 			drained := s.drains(p, m.Server)
 			share.Current = share.Current && m.Draining == drained
 			switch {
-			case drained && getsNew && !s.External:
+			case drained && m.drainPending():
 				share.Current = false // the engine is about to follow
 			case drained && m.Active > 0:
 				share.OpenConnections = append(share.OpenConnections, fmt.Sprintf("%s: %d", p, m.Active))

@@ -74,7 +74,7 @@ func (s *Server) destinations(p *Policy, f Forwarding) []destination {
 func (s *Setup) Watched(id string) (ports []uint16, vips []netip.Addr) {
 	for i := range s.Policies {
 		p := &s.Policies[i]
-		if !p.HasMember(id) {
+		if !p.MayUse(id) {
 			continue
 		}
 		ports = append(ports, p.ServerPort)

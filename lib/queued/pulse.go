@@ -3,6 +3,7 @@ package queued
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"reflect"
 	"sync/atomic"
@@ -44,6 +45,7 @@ func (n *nodeDaemon) newPulse(instance string) *pulse.Watcher {
 			return watch, nil
 		},
 		Broken:   func() map[string]string { return desired.WhyBroken(n.Root) },
+		Drained:  endpoint.Files(n.Health).Drained,
 		SelfTest: n.selfTests.latest.Load,
 		Report: func(ctx context.Context, p health.Pulse) error {
 			answer, err := n.client.Pulse(ctx, &cluster.PulseRequest{Instance: instance, Pulse: p})
@@ -99,9 +101,9 @@ func (d *daemonBase) saveReadiness(mounts func() []converge.MountHealth, hasBase
 	status := d.keeper.Status()
 	eligibility := desired.Eligible(d.keeper.Desired(), &status, mounts(), baseline)
 	readiness = former.Next(eligibility.Unready, eligibility.Unfit)
-	if readiness.Broken = desired.WhyBroken(d.Root); readiness.Broken == nil {
-		readiness.Broken = selftest.Out(d.Paths)
-	}
+	readiness.Broken = map[string]string{}
+	maps.Copy(readiness.Broken, desired.WhyBroken(d.Root))
+	maps.Copy(readiness.Broken, selftest.Out(d.Paths)) // The manager has compared this server with the others.
 	return readiness, files.WriteReadiness(readiness)
 }
 

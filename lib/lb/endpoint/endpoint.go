@@ -51,7 +51,7 @@ type Readiness struct {
 	Reason string `json:"unready"` // why it should get no traffic; "" if it may
 	Added  bool   `json:"added"`   // it was ready at least once since it started
 
-	Broken map[string]string `json:"broken,omitempty"` // why single services may not take it: see health.Pulse
+	Broken map[string]string `json:"broken,omitempty"` // why single services may not take it: see lb.View.EndpointAnswers
 }
 
 // Next returns the readiness after a new check: unready is the reason why the server may not be

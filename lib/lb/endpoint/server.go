@@ -186,14 +186,16 @@ func (v *snapshot) answers() []Answer {
 	for i := range v.spec.Services {
 		s := &v.spec.Services[i]
 		reason, verdict := "", v.verdicts[target(s).ID]
+		broken, judged := v.readiness.Broken[s.Name]
 		switch {
 		case v.readiness.Reason != "":
 			reason = v.readiness.Reason
-		case v.readiness.Broken[s.Name] != "":
-			reason = v.readiness.Broken[s.Name]
+		case broken != "":
+			reason = broken
 		case s.Drained:
 			reason = "drained"
 		case verdict.State == health.Up, verdict.State == health.Starting:
+		case judged && !verdict.Hard: // The manager knows of no healthier server.
 		case verdict.State == health.Down:
 			reason = cmp.Or(verdict.Last.Reason, "down")
 		default:

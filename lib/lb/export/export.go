@@ -33,11 +33,18 @@ type Plan struct {
 	Managers []netip.Addr // the addresses of the manager, at most one of each family
 	Endpoint uint16       // port of the members' health endpoint; 0: the balancer checks their services
 	Warnings []string     // for comments at the top
+
+	// CDN is lb.cdn if that includes the balancer, which then has to replace the X-Forwarded-Proto of everyone else.
+	CDN []netip.Prefix
 }
 
 // Config returns the whole configuration in a format: "haproxy" (2.6 and later), "keepalived" (2.2
 // and later), "nginx" or "json".
 func (p *Plan) Config(format string) ([]byte, error) {
+	if format == "nginx" { // It cannot check the endpoint.
+		p = new(*p)
+		p.Endpoint = 0
+	}
 	services := lists.Map(p.Services, func(r lb.ServiceReport) virtualService { return p.service(&r) })
 	var out bytes.Buffer
 	if format == "json" {
@@ -54,8 +61,9 @@ func (p *Plan) Config(format string) ([]byte, error) {
 	data := struct {
 		Cluster                 string
 		Warnings                []string
+		CDN                     []netip.Prefix
 		Services, HTTP, Streams []virtualService // Streams: those that nginx passes through
-	}{Cluster: p.Cluster, Warnings: p.Warnings, Services: services}
+	}{Cluster: p.Cluster, Warnings: p.Warnings, CDN: p.CDN, Services: services}
 	for _, s := range services {
 		if s.Check.Kind == health.HTTP {
 			data.HTTP = append(data.HTTP, s)
@@ -117,8 +125,8 @@ func (p *Plan) service(report *lb.ServiceReport) virtualService {
 		if !m.Addr.IsValid() {
 			continue
 		}
-		weight := policy.Weight(m.Server)
-		if m.Draining {
+		weight := policy.ScheduledWeight(m.Server)
+		if m.Draining && p.Endpoint == 0 { // An endpoint reports the drain, and its end.
 			weight = 0
 		}
 		s.Members = append(s.Members, realServer{m.Name, m.Addr.Addr(), m.Addr.Port(), weight, m.Draining, policy.OneServer && i != primary})

@@ -116,6 +116,10 @@ type Pulse struct {
 	// the service, "http".
 	Broken map[string]string `json:"broken,omitempty"`
 
+	// Drained has the number of open connections of each drained service, once an external balancer has had time to
+	// notice the drain. It is nil without such a balancer, and from version 0.1.
+	Drained map[string]int `json:"drained,omitzero"`
+
 	SelfTest *SelfTest `json:"self_test,omitempty"` // nil from a server that has nothing to test, or an earlier version
 }
 

@@ -16,6 +16,7 @@ import (
 const (
 	sockDiagByFamily = 20
 	tcpEstablished   = 1
+	tcpFinWait1      = 4
 	tcpCloseWait     = 8
 	tcpListen        = 10
 	requestSize      = 56 // struct inet_diag_req_v2
@@ -67,6 +68,17 @@ func (s *sockets) waiting(found func(port uint16, cookie uint64)) error {
 			found(k.at.Port(), k.cookie)
 		}
 	})
+}
+
+// Connections counts the TCP connections that may still have something to send, by their local address.
+func Connections() (map[netip.AddrPort]int, error) {
+	conn, err := netlink.Dial(unix.NETLINK_SOCK_DIAG, nil)
+	if err != nil {
+		return nil, fmt.Errorf("sock_diag: %w", err)
+	}
+	defer conn.Close()
+	s, open := sockets{conn: conn}, map[netip.AddrPort]int{}
+	return open, s.each(1<<tcpEstablished|1<<tcpFinWait1|1<<tcpCloseWait, families(), func(k diagMessage) { open[k.at]++ })
 }
 
 func families() []byte { return []byte{unix.AF_INET, unix.AF_INET6} }

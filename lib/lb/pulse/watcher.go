@@ -11,17 +11,18 @@ import (
 )
 
 const (
-	readEvery    = 200 * time.Millisecond // a pulse takes some microseconds, and no packet
-	reportEvery  = 5 * time.Second        // even without a change, for a manager that has restarted
-	failingEvery = time.Second            // while the self-test fails, since the answer says what follows from that
-	askEvery     = time.Second            // what to watch
-	reportLimit  = 2 * time.Second
+	readEvery   = 200 * time.Millisecond // a pulse takes some microseconds, and no packet
+	reportEvery = 5 * time.Second        // even without a change, for a manager that has restarted
+	urgentEvery = time.Second            // while the self-test fails, or an external balancer depends on the answer
+	askEvery    = time.Second            // what to watch
+	reportLimit = 2 * time.Second
 )
 
 // Watcher reads this server's pulse until its context ends, and reports changes at once.
 type Watcher struct {
 	Watch    func(ctx context.Context) (Watch, error)            // what to watch; called once a second
 	Broken   func() map[string]string                            // returns Pulse.Broken; called once a second; may be nil
+	Drained  func() map[string]int                               // returns Pulse.Drained; called once a second; may be nil
 	SelfTest func() *health.SelfTest                             // may be nil
 	Report   func(ctx context.Context, pulse health.Pulse) error // gets a deadline; called by one goroutine
 	Alive    func()                                              // called before and after each reading; may be nil
@@ -31,6 +32,7 @@ type Watcher struct {
 	reader   Reader
 	watch    Watch
 	broken   map[string]string
+	drained  map[string]int
 	asked    time.Time     // when Watch was last called
 	last     *health.Pulse // the last report; nil: there was none, or it failed
 	took     time.Duration // of the last reading
@@ -84,6 +86,9 @@ func (w *Watcher) readAndReport(ctx context.Context) error {
 		if w.watch, w.asked = watch, w.Now(); w.Broken != nil && !watch.Empty() {
 			w.broken = w.Broken()
 		}
+		if w.Drained != nil {
+			w.drained = w.Drained()
+		}
 	}
 	if w.watch.Empty() {
 		w.last = nil
@@ -92,16 +97,17 @@ func (w *Watcher) readAndReport(ctx context.Context) error {
 
 	began := w.Now()
 	pulse, err := w.reader.Read(w.watch)
-	pulse.Broken = w.broken
+	pulse.Broken, pulse.Drained = w.broken, w.drained
 	w.took = w.Now().Sub(began)
 	if err != nil {
 		return err
 	}
 	every := reportEvery
 	if w.SelfTest != nil {
-		if pulse.SelfTest = w.SelfTest(); pulse.SelfTest.Fails() {
-			every = failingEvery
-		}
+		pulse.SelfTest = w.SelfTest()
+	}
+	if pulse.SelfTest.Fails() || pulse.Drained != nil {
+		every = urgentEvery
 	}
 	since := w.Now().Sub(w.reported)
 	switch {

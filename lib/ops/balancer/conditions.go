@@ -136,13 +136,13 @@ func Members(report *lb.Report, drains []lb.Drain) (list []Member) {
 // drain or an unready server hides the result of the check.
 func (l Member) state() string {
 	switch {
-	case l.Manager && l.In && l.Service.InForce == string(lb.ToManager) && (l.Verdict.State == health.Down || l.Reason != ""):
+	case l.Manager && l.In && l.Service.InForce == string(lb.ToManager) && (l.Verdict.State == health.Down || l.Reason != "" || l.Draining):
 		return stateFallback
-	case l.Draining && l.Active > 0:
+	case l.Draining && (l.Active > 0 || l.Unnoticed):
 		return stateDraining
 	case l.Draining:
 		return stateDrained
-	case l.Reason != "" && (!l.In || l.Broken && !l.KeptDespiteFailure):
+	case l.Reason != "" && (!l.In || l.Broken) && !l.KeptDespiteFailure:
 		return stateUnready
 	case l.KeptDespiteFailure:
 		return stateFailing

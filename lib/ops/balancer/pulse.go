@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/desired"
 	"iwx/lib/lb"
+	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/health"
 	"iwx/lib/lb/pulse"
 	"iwx/lib/site/selftest"
@@ -57,7 +58,7 @@ func (b *balancer) ReceivePulse(server string, p health.Pulse) (out map[string]s
 		return nil
 	}
 	view := b.view()
-	return view.OutBySelfTest(server)
+	return view.EndpointAnswers(server)
 }
 
 // view returns the input of the reconciler: the setup, the verdicts, and the servers. From each server's recent
@@ -77,7 +78,7 @@ func (b *balancer) view() lb.View {
 		last, known := b.pulses[s.ID]
 		if known && b.Now().Sub(last.at) < staleAfter {
 			s.Unfit = cmp.Or(s.Unfit, w.setup.MissingVIP(s, &last.pulse))
-			s.Broken = last.pulse.Broken
+			s.Broken, s.Drained = last.pulse.Broken, last.pulse.Drained
 		}
 	}
 	return lb.View{Setup: w.setup, Servers: servers, Verdicts: b.checker.Verdicts(), SharePorts: w.config.LB.SharePorts && !b.Sandboxed()}
@@ -91,6 +92,7 @@ func (b *balancer) ownPulse(ctx context.Context) error {
 			return pulse.Watch{Ports: ports, VIPs: vips}, nil
 		},
 		Broken:   func() map[string]string { return desired.WhyBroken(b.Root) },
+		Drained:  endpoint.Files(b.Health).Drained,
 		SelfTest: func() *health.SelfTest { return selftest.Saved(b.Paths) },
 		Report: func(_ context.Context, p health.Pulse) error {
 			selftest.SaveOut(b.Paths, b.ReceivePulse(lb.ManagerID, p))

@@ -16,11 +16,15 @@ const lastAddress = `(?:^|[ ,])(?|((?:[0-9]+[.]){3}[0-9]+)(?::[0-9]+)?|[[]?((?:[
 //
 // Both web servers ignore X-Forwarded-For where they expect the PROXY protocol, and neither can change the scheme of a
 // request. The file therefore sets variables, which the sites' virtual hosts pass on to their applications.
+//
+// A balancer is trusted with the scheme only if it is in both lists, since others pass on the visitor's own header.
 func (s *Server) BehindCDN(balancers, cdn []netip.Prefix) Change {
 	each := func(format string, list []netip.Prefix) string {
 		return lists.Join(Addresses(list), "", func(network string) string { return fmt.Sprintf(format, network) })
 	}
+	endsTLS := func(p netip.Prefix) bool { return slices.Contains(cdn, p) }
 	if s.Syntax == "nginx" {
+		balancers = slices.DeleteFunc(slices.Clone(balancers), endsTLS)
 		c := s.Forwarded(slices.Concat(balancers, cdn))
 		c.Text += fmt.Sprintf(`real_ip_recursive on;
 map $http_x_forwarded_for $iwx_last { "~%s" $1; }
@@ -35,6 +39,8 @@ map $iwx_peer:$iwx_hop:$http_x_forwarded_proto $iwx_secure { "~^(?:cdn:[a-z]*|lb
 	// mod_remoteip notes the trusted proxies that a request has passed, but not the internal ones.
 	return Change{Domain: forwardedFile, Text: clientsNotice + s.remoteIP() + "RemoteIPHeader X-Forwarded-For\n" +
 		each("RemoteIPInternalProxy %s\n", balancers) + each("RemoteIPTrustedProxy %s\nSetEnvIfExpr \"-R '%[1]s'\" IWX_CDN\n", cdn) +
+		each(`SetEnvIfExpr "%%{CONN_REMOTE_ADDR} -ipmatch '%s' && req_novary('X-Forwarded-Proto') =~ /^https(, *https)*$/" IWX_SECURE`+"\n",
+			lists.Filter(balancers, endsTLS)) +
 		`SetEnvIfExpr "-n reqenv('IWX_CDN') && req_novary('X-Forwarded-For') =~ /` + lastAddress + `/" IWX_VISITOR=$1
 SetEnvIfExpr "(-n reqenv('IWX_CDN') || -n note('remoteip-proxy-ip-list')) && req_novary('X-Forwarded-Proto') =~ /^https(, *https)*$/" IWX_SECURE
 SetEnvIfExpr "-n reqenv('REDIRECT_IWX_SECURE')" IWX_SECURE

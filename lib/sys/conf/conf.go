@@ -109,7 +109,7 @@ type LB struct {
 	EndpointPort  int    `toml:"endpoint_port" default:"2481" min:"1024" max:"65535" doc:"TCP port of the HTTP health endpoint that each server offers to an external balancer. The port is closed unless external balancing is on."`
 	EndpointAllow string `toml:"endpoint_allow" default:"" rule:"prefixes" doc:"Space-separated addresses and networks of the external balancer. Only they and the manager may connect to endpoint_port."`
 	ClientAddress bool   `toml:"client_address" default:"true" doc:"With HAProxy, make the servers log client addresses instead of the manager's address."`
-	Proxies       string `toml:"proxies" default:"" rule:"prefixes" doc:"Space-separated addresses from which an external balancer connects. The servers trust and log the client addresses that it reports."`
+	Proxies       string `toml:"proxies" default:"" rule:"prefixes" doc:"Space-separated addresses from which an external balancer connects. The servers trust and log the client addresses that it reports. If it terminates TLS, list it in lb.cdn too."`
 	CDN           string `toml:"cdn" default:"" rule:"cdn" doc:"Space-separated networks of a CDN in front of the cluster. Sites take the visitor's address and scheme from its X-Forwarded-For and X-Forwarded-Proto headers. See iwx-network(7)."`
 	SharePorts    bool   `toml:"share_ports" default:"false" doc:"Have nftables divert visitors to HAProxy, so that the web and mail servers can keep their ports. iwx-lb engine haproxy sets this."`
 	PathTest      bool   `toml:"path_test" default:"true" doc:"Test the paths that visitors take, and keep a node out of the pool if its path fails. Turn this off only if the test is wrong about your network."`

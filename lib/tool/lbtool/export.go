@@ -1,10 +1,14 @@
 package lbtool
 
 import (
+	"net/netip"
+	"slices"
+
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/lb/export"
 	"iwx/lib/ops/balancer"
+	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 )
 
@@ -31,6 +35,10 @@ func (v *exportVerb) Run(c *cli.Context, b *balancing) error {
 	for i := range plan.Services {
 		p := &plan.Services[i].Policy
 		p.Forwarding = b.Setup.Forwarding(p)
+	}
+	cdn := conf.Prefixes(b.Config.LB.CDN)
+	if slices.ContainsFunc(b.Config.LB.TrustedProxies(), func(p netip.Prefix) bool { return slices.Contains(cdn, p) }) {
+		plan.CDN = cdn
 	}
 	if v.Endpoint {
 		plan.Endpoint = uint16(b.Config.LB.EndpointPort)

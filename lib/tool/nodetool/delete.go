@@ -8,6 +8,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
+	"iwx/lib/ops/balancer/client"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
@@ -62,6 +63,14 @@ func (v *deleteVerb) Run(c *cli.Context) error {
 		}
 	}
 	if node.Membership == cluster.Member || v.Force {
+		balancing := &client.Balancing{Server: server}
+		if err := balancing.Refresh(c); err != nil {
+			return err
+		}
+		if policies := balancing.OnlyOn(node.ID); policies != nil {
+			c.Warnf("%s is the only server of %s; without it, the fallback applies", node.Name, human.JoinAtMost(policies, 5))
+			c.Notef("hint: to choose other servers: iwx-lb edit SERVICE --only NODE")
+		}
 		if err := c.Confirm(v.Yes.Yes, "delete node %s (%s, %s, %s)?", node.Name, node.Address, node.QueueState(), progress); err != nil {
 			return err
 		}

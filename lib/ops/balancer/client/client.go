@@ -3,6 +3,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"iwx/lib/ops/balancer/control"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -23,6 +25,8 @@ type Balancing struct {
 	*local.Server
 	Setup   lb.Setup
 	Servers []lb.Server // the manager, then the nodes; only with ID, Name and Manager
+
+	former map[string]string // the names of deleted nodes, by id
 }
 
 // Open reads the setup of load balancing. It fails unless s is the acting manager.
@@ -42,11 +46,14 @@ func (b *Balancing) Refresh(ctx context.Context) (err error) {
 	if b.Setup, err = b.Store.Balancing(ctx); err != nil {
 		return err
 	}
-	members, err := b.Store.Members(ctx)
+	members, err := b.Store.Nodes(ctx)
+	b.former = map[string]string{}
 	b.Servers = []lb.Server{{ID: lb.ManagerID, Name: b.Identity.Name, Manager: true}}
 	for i := range members {
 		if members[i].Membership == cluster.Member {
 			b.Servers = append(b.Servers, lb.Server{ID: members[i].ID, Name: members[i].Name})
+		} else {
+			b.former[members[i].ID] = members[i].Name + "(deleted)"
 		}
 	}
 	return err
@@ -85,14 +92,24 @@ func (b *Balancing) Has(id string) bool {
 	return slices.ContainsFunc(b.Servers, func(s lb.Server) bool { return s.ID == id })
 }
 
-// Name returns the name of the server with an id; the id itself if the server is gone.
+// Name returns the name of the server with an id, marked if it was deleted, or the id itself if it is unknown.
 func (b *Balancing) Name(id string) string {
 	for _, s := range b.Servers {
 		if s.ID == id {
 			return s.Name
 		}
 	}
-	return id
+	return cmp.Or(b.former[id], id)
+}
+
+// OnlyOn returns the policies that have no other member than the server with this id.
+func (b *Balancing) OnlyOn(id string) (policies []string) {
+	for _, p := range b.Setup.Policies {
+		if slices.Equal(lists.Filter(p.Only, b.Has), []string{id}) {
+			policies = append(policies, p.String())
+		}
+	}
+	return policies
 }
 
 // Ask returns the daemon's report. If the daemon does not run, the error has exit code 4.

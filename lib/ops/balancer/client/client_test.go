@@ -272,9 +272,7 @@ func TestWaitForNobody(t *testing.T) {
 
 // TestLeft checks which connections a drain waits for.
 func TestLeft(t *testing.T) {
-	fallback := holding(lb.MemberReport{Manager: true, In: true, Weight: 100, Draining: true, Active: 5})
-	fallback.Services[0].InForce = "manager"
-	external := holding(lb.MemberReport{In: true, Weight: 100, Draining: true})
+	external := holding(lb.MemberReport{Draining: true, Unnoticed: true})
 	external.External = true
 	blind := holding(lb.MemberReport{In: true, Draining: true})
 	blind.EngineUnreadable = true
@@ -290,12 +288,12 @@ func TestLeft(t *testing.T) {
 		"none":                              {holding(lb.MemberReport{In: true, Draining: true, Other: 4}), nil, "", true},
 		"taken out":                         {holding(lb.MemberReport{Draining: true}), nil, "", true},
 		"another service":                   {holding(lb.MemberReport{In: true, Weight: 100, Active: 1}), []string{"imap"}, "", true},
-		"the manager as the fallback":       {fallback, nil, "", true},
-		"somebody else's balancer":          {external, nil, "", true},
+		"somebody else's balancer":          {external, nil, "", false},
 		"the engine does not tell":          {blind, nil, "", false},
 		"no service that the server is for": {lb.Report{}, nil, "", true},
 	} {
-		left, seen := Drain{Services: tt.services}.openConnections(&tt.report, "id-web1")
+		progress := tt.report.DrainProgress("id-web1", tt.services)
+		left, seen := progress.Open, !progress.Pending
 		if strings.Join(left, ", ") != tt.left || seen != tt.seen {
 			t.Errorf("%s: left %q, seen %v", name, left, seen)
 		}

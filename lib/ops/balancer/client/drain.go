@@ -34,7 +34,7 @@ func (d Drain) String() string {
 
 // Begin drains the server. Repeating it changes nothing.
 func (d Drain) Begin(ctx context.Context, b *Balancing) error {
-	return d.change(ctx, b, "gets no new connections", "already drained", func(setup *lb.Setup, id string) error {
+	id, changed, err := d.change(ctx, b, func(setup *lb.Setup, id string) error {
 		services := d.Services
 		if len(services) == 0 {
 			services = []string{""} // all of them
@@ -52,11 +52,40 @@ func (d Drain) Begin(ctx context.Context, b *Balancing) error {
 		}
 		return nil
 	})
+	if err != nil {
+		return err
+	}
+
+	// Only the daemon knows whether another server can take over. If it is not running, the callers say so.
+	var progress lb.DrainProgress
+	_ = b.Await(ctx, 5*time.Second, func(r *lb.Report) bool {
+		progress = r.DrainProgress(id, d.Services)
+		return r.HasDrains(&b.Setup, id)
+	})
+	switch {
+	case progress.Serves != nil:
+		b.Warnf("%s", d.stillServes(progress))
+	case !changed:
+		b.Notef("%s: already drained; nothing changed", d)
+	default:
+		b.Notef("%s: gets no new connections", d)
+	}
+	if progress.Emptied != nil {
+		b.Warnf("no server is left for %s, so the fallback applies", human.JoinAtMost(progress.Emptied, 5))
+	}
+	return nil
+}
+
+// ErrLastServer means that a drained manager keeps getting connections as the fallback.
+var ErrLastServer = errors.New("no other server can take over")
+
+func (d Drain) stillServes(p lb.DrainProgress) error {
+	return fmt.Errorf("%s still serves %s: %w", d.Node, human.JoinAtMost(p.Serves, 5), ErrLastServer)
 }
 
 // End ends the drain. For all services, it also ends the drains of single services.
 func (d Drain) End(ctx context.Context, b *Balancing) error {
-	return d.change(ctx, b, "gets new connections again", "not drained", func(setup *lb.Setup, id string) error {
+	_, changed, err := d.change(ctx, b, func(setup *lb.Setup, id string) error {
 		if len(d.Services) > 0 && slices.ContainsFunc(setup.Drains, func(e lb.Drain) bool { return e.Server == id && e.Service == "" }) {
 			return fault.Hint(fault.New(fault.Failed, "%s is drained for all services", d.Node), "iwx-lb undrain %s", d.Node)
 		}
@@ -65,30 +94,28 @@ func (d Drain) End(ctx context.Context, b *Balancing) error {
 		})
 		return nil
 	})
+	switch {
+	case err != nil:
+	case changed:
+		b.Notef("%s: gets new connections again", d)
+	default:
+		b.Notef("%s: not drained; nothing changed", d)
+	}
+	return err
 }
 
-// change lets edit add or delete drains in the setup; edit gets the server's id. It prints the message done, or
-// the message already if the drains are unchanged.
-func (d Drain) change(ctx context.Context, b *Balancing, done, already string, edit func(setup *lb.Setup, id string) error) error {
-	id, err := b.Find(d.Node)
-	if err != nil {
-		return err
+// change lets edit add or delete drains in the setup; edit gets the server's id.
+func (d Drain) change(ctx context.Context, b *Balancing, edit func(setup *lb.Setup, id string) error) (id string, changed bool, err error) {
+	if id, err = b.Find(d.Node); err != nil {
+		return "", false, err
 	}
-	changed := false
 	err = b.Change(ctx, func(setup *lb.Setup) error {
 		before := slices.Clone(setup.Drains)
 		err := edit(setup, id)
 		changed = !slices.Equal(setup.Drains, before)
 		return err
 	})
-	switch {
-	case err != nil:
-		return err
-	case !changed:
-		done = already + "; nothing changed"
-	}
-	b.Notef("%s: %s", d, done)
-	return nil
+	return id, changed, err
 }
 
 // Wait waits until no connection is left. After limit, it fails with exit code 124, and names the
@@ -100,48 +127,38 @@ func (d Drain) Wait(ctx context.Context, b *Balancing, limit time.Duration) erro
 	}
 	progress := b.Progress()
 	defer progress.Clear()
-	var left []string
+	const uncounted = "does not report its connections"
+	last := lb.DrainProgress{Pending: true}
 	err = b.Await(ctx, limit, func(r *lb.Report) bool {
-		var inEffect bool
-		left, inEffect = d.openConnections(r, id)
-		progress.Show(append([]string{d.String() + ": waiting for connections to close"}, left...)...)
-		return inEffect && len(left) == 0
+		last = r.DrainProgress(id, d.Services)
+		progress.Show(append([]string{d.String() + ": waiting for connections to close"}, last.Open...)...)
+		return !last.Pending && last.Open == nil && (!last.Uncounted || limit == 0)
 	})
 	progress.Clear()
 	switch {
 	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil:
+		state := "may still get new connections"
+		if last.Open != nil {
+			state = "still has connections: " + strings.Join(last.Open, ", ")
+		} else if last.Uncounted {
+			state = uncounted
+		}
 		return fault.Hint(
-			fault.New(fault.TimedOut, "timed out after %s: %s still has connections: %s; it stays drained", human.Duration(limit), d, strings.Join(left, ", ")),
+			fault.New(fault.TimedOut, "timed out after %s: %s %s; it stays drained", human.Duration(limit), d, state),
 			"to keep waiting: iwx-lb drain %[1]s --wait\nto put it back in service: iwx-lb undrain %[1]s", strings.Join(append([]string{d.Node}, d.Services...), " "))
 	case err != nil:
 		return fault.Errorf("wait until %s is drained: %w; it stays drained", d, err)
+	case last.Serves != nil:
+		return fault.Hint(d.stillServes(last), "iwx-lb status\nto end the drain: iwx-lb undrain %s", d.Node)
+	case last.Uncounted:
+		return fault.Hint(fault.New(fault.Failed, "%s %s; it stays drained", d.Node, uncounted),
+			"check that it is reachable and runs iwx 0.2 or later: iwx-node show %s", d.Node)
 	}
 	b.Notef("%s: all connections have closed", d)
-	return nil
-}
-
-// openConnections returns the services in which the server with this id still has connections, as "http on
-// 192.0.2.80: 3". inEffect reports whether the engine has stopped sending it new ones.
-func (d Drain) openConnections(r *lb.Report, id string) (left []string, inEffect bool) {
-	inEffect = !r.EngineUnreadable
-	for i := range r.Services {
-		s := &r.Services[i]
-		if len(d.Services) > 0 && !slices.Contains(d.Services, s.Policy.Name()) {
-			continue
-		}
-		for _, m := range s.Members {
-			if m.Server != id {
-				continue
-			}
-			// The manager stays in the engine while it is the fallback of the service.
-			fallback := m.Manager && s.InForce != ""
-			inEffect = inEffect && m.Draining && (!m.In || m.Weight == 0 || fallback || r.External)
-			if m.Active > 0 && !fallback {
-				left = append(left, fmt.Sprintf("%s on %s: %d", s.Policy.Name(), s.Policy.VIP, m.Active))
-			}
-		}
+	if b.Setup.External {
+		b.Notef("hint: a balancer that does not check the health endpoint, such as nginx, needs a new export: iwx-lb export")
 	}
-	return left, inEffect
+	return nil
 }
 
 // holdLimit is the time for the servers to fetch and apply their items.

@@ -212,16 +212,14 @@ func (r *runner) drain(ctx context.Context, v *view, name string) error {
 	if err := cmp.Or(r.step("draining"), drain.Begin(ctx, v.Balancing)); err != nil || v.services == nil {
 		return err
 	}
-	if v.Setup.External { // Its checks have to notice the drain, and its connections cannot be counted.
-		return wait.Sleep(ctx, 30*time.Second+r.Config.Standby.DrainTimeout)
-	}
 	if err := v.AwaitEngine(ctx); err != nil {
 		return err
 	}
-	if err := drain.Wait(ctx, v.Balancing, r.Config.Standby.DrainTimeout); fault.CodeOf(err) != fault.TimedOut {
-		return err
+	err := drain.Wait(ctx, v.Balancing, v.Setup.DrainNotice()+r.Config.Standby.DrainTimeout)
+	if fault.CodeOf(err) == fault.TimedOut || errors.Is(err, client.ErrLastServer) {
+		return nil
 	}
-	return nil
+	return err
 }
 
 func (r *runner) enqueue(ctx context.Context, node *nodestatus.Row, entry queue.Command) (queue.OpID, error) {
