@@ -151,7 +151,7 @@ func (z *Zone) Purpose(cluster *Defaults, leaving map[string]bool, servers []str
 	case slices.ContainsFunc(cluster.Nameservers, func(name string) bool { return Within(name, z.Name) }):
 		return "the cluster's name servers"
 	case slices.ContainsFunc(servers, func(name string) bool { return Within(name, z.Name) }):
- return "a mail or name server of another zone"
+		return "a mail or name server of another zone"
 	case len(others) > 0:
 		return "records of " + fullName(others[0], z.Name)
 	case len(z.Mail) > 0:

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/fault"
-"iwx/lib/sys/wait"
+	"iwx/lib/sys/wait"
 )
 
 // ParseKey reads a TSIG key in the format that tsig-keygen(8) prints. Errors do not contain the secret.
