@@ -300,6 +300,7 @@ func (r *PulseRequest) check() error {
 		b.texts(&why)
 		r.Pulse.Broken[service] = why
 	}
+	b.length("busy sites", len(r.Pulse.Busy), 1000)
 	if t := r.Pulse.SelfTest; t != nil {
 		b.length("steps of the self-test", len(t.Steps), health.MaxSteps)
 		b.length("PHP versions", len(t.Extensions), health.MaxSteps)

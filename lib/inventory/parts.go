@@ -24,7 +24,7 @@ func Parts() []Part {
 			Name: "site settings", Covered: described | Clone,
 			Fields: []string{
 				"site.Settings Docroot Htaccess Template Index NotFound Closed PHP PHPSettings Redirect Proxy",
-				"site.Settings Cache LoginLimit Shield",
+				"site.Settings Cache LoginLimit Shield Spread",
 				"site.CacheRules CacheIgnore CacheKeep",
 			},
 		},

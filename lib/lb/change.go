@@ -175,6 +175,11 @@ func (s *Setup) editCommand(p *Policy) string {
 func (a *Ability) validate(p *Policy, command string) error {
 	forwarding := a.forwarding(p)
 	switch {
+	case p.Scheduler == BySite && !p.Check.Kind.Web():
+		return fault.Hint(fault.New(fault.Usage, "%s: scheduler site works only for HTTP and HTTPS", p), "%s --scheduler wlc", command)
+	case p.Scheduler == BySite && !slices.Contains(a.Schedulers, BySite):
+		return fault.Hint(fault.New(fault.Usage, "%s: %s does not support scheduler site, because it cannot read host names", p, a.Engine),
+			"use HAProxy: iwx-lb engine haproxy\nor another scheduler: %s --scheduler wlc", command)
 	case !slices.Contains(a.Schedulers, p.Scheduler):
 		return fault.Hint(fault.New(fault.Usage, "%[1]s: %[3]s does not support scheduler %[2]q, only %[4]s", p, p.Scheduler, a.Engine, joinWithAnd(a.Schedulers)),
 			"%s --scheduler %s", command, a.Schedulers[0])

@@ -44,7 +44,7 @@ type Ability struct {
 }
 
 // Abilities returns what each engine supports, the preferred engine first. The schedulers
-// are those of ipvsadm(8). HAProxy has an equivalent for some of them.
+// are those of ipvsadm(8). HAProxy has an equivalent for some of them, and BySite.
 func Abilities() []Ability {
 	return []Ability{
 		{
@@ -54,7 +54,7 @@ func Abilities() []Ability {
 		},
 		{
 			Engine:      "haproxy",
-			Schedulers:  []string{"wlc", "rr", "wrr", "lc", "sh"},
+			Schedulers:  []string{"wlc", "rr", "wrr", "lc", "sh", BySite},
 			Forwardings: []Forwarding{Proxy},
 		},
 	}
@@ -123,6 +123,7 @@ type Virtual struct {
 	Proxy       bool                    `json:"proxy,omitempty"`     // the real servers expect the PROXY protocol, v2
 	HTTP        bool                    `json:"http,omitempty"`      // clients speak HTTP without TLS: an engine that is a proxy adds X-Forwarded-For
 	SidePort    uint16                  `json:"side_port,omitempty"` // not 0: a proxy listens there, and the kernel diverts the clients to it
+	Clients     netip.AddrPort          `json:"clients,omitzero"`    // see Setup.SharedClients; only a proxy can share them
 	Servers     map[netip.AddrPort]Real `json:"-"`
 	Unknown     bool                    `json:"-"` // the engine balances it, but cannot tell how; Diff replaces or deletes it
 }

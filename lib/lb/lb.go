@@ -159,6 +159,8 @@ type Server struct {
 	// counts as a soft failure. See Judge.
 	SelfTest map[string]Block
 
+	Busy map[string]bool // see health.Pulse
+
 	// Blocked has the paths by which the server must get no clients, whatever its checks say.
 	Blocked map[Path]Block
 

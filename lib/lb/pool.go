@@ -19,6 +19,8 @@ type View struct {
 	Actual   Table                     // what the engine has: servers with an unknown verdict stay as they are
 	Now      time.Time
 
+	Sites *Sites // nil unless a policy uses BySite
+
 	SharePorts bool // the setting lb.share_ports
 }
 
@@ -49,7 +51,7 @@ func (v *View) Desired() (Table, []ServiceReport) {
 		}
 		if !v.Setup.External {
 			table[p.Key()] = Virtual{
-				Name: p.String(), Scheduler: p.Scheduler, Persistence: p.Persistence, SidePort: side,
+				Name: p.String(), Scheduler: p.Scheduler, Persistence: p.Persistence, SidePort: side, Clients: v.Setup.SharedClients(p),
 				Forwarding: pool.forwarding, Proxy: p.Check.Proxy, HTTP: p.Check.Kind == health.HTTP, Servers: servers,
 			}
 		}

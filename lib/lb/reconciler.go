@@ -163,11 +163,12 @@ func (r *Reconciler) converge(ctx context.Context, woken bool) error {
 	})
 	ops := Diff(desired, r.actual)
 	Explain(ops, reports)
+	unrouted := view.Route(ctx, engine, desired) // A failure must not keep a dead server in its pool.
 	if err := r.apply(ctx, engine, ops); err != nil {
-		return err
+		return errors.Join(unrouted, err)
 	}
 
-	err := r.endConnections(ctx, engine, desired, reports)
+	err := errors.Join(unrouted, r.endConnections(ctx, engine, desired, reports))
 	if !observe {
 		return err
 	}

@@ -18,6 +18,7 @@ import (
 	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
+	"iwx/lib/site"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/weblog"
 	"iwx/lib/sys/command"
@@ -52,6 +53,12 @@ func (d *daemonBase) services() (services channel.Services, end func()) {
 		serverlogs.Service: serverlogs.Serve(d.Server),
 		weblog.CostService: channel.Answering(func(ctx context.Context, r weblog.CostRequest) weblog.Costs {
 			return weblog.ReadCosts(ctx, d.Root, r, d.ctx.Now())
+		}),
+		unit.RunningService: channel.Answering(func(_ context.Context, domain string) string {
+			if _, err := site.ParseDomain(domain); err != nil || !unit.On(d.Root, nil).Runs(domain) {
+				return ""
+			}
+			return d.Identity.Name
 		}),
 		unit.CacheService: channel.Answering(d.askCache),
 		purgeService:      d.exchangePurges,

@@ -16,6 +16,7 @@ import (
 	"iwx/lib/lb/health"
 	"iwx/lib/lb/pulse"
 	"iwx/lib/site/selftest"
+	"iwx/lib/site/unit"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
@@ -46,6 +47,7 @@ func (n *nodeDaemon) newPulse(instance string) *pulse.Watcher {
 		},
 		Broken:   func() map[string]string { return desired.WhyBroken(n.Root) },
 		Drained:  endpoint.Files(n.Health).Drained,
+		Busy:     unit.On(n.Root, nil).BusySites,
 		SelfTest: n.selfTests.latest.Load,
 		Report: func(ctx context.Context, p health.Pulse) error {
 			answer, err := n.client.Pulse(ctx, &cluster.PulseRequest{Instance: instance, Pulse: p})

@@ -65,13 +65,7 @@ func (s *Site) SetLoginLimit(text string) error {
 }
 
 // SetShield applies --shield: "on", "off", or "" to change nothing.
-func (s *Site) SetShield(text string) error {
-	if text != "" && text != "on" && text != "off" && text != "none" {
-		return fault.New(fault.Usage, `shield %.30q is not "on" or "off"`, text)
-	}
-	s.Shield = text == "on" || text == "" && s.Shield
-	return nil
-}
+func (s *Site) SetShield(text string) error { return setSwitch(&s.Shield, "shield", text) }
 
 func (s *Site) checkCache() error {
 	switch {

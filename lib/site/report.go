@@ -35,6 +35,9 @@ type Report struct {
 	Limited []Drift `json:"limited,omitempty"`
 	Failing []Drift `json:"failing,omitempty"`
 
+	// Evicting is true if the server keeps stopping sites for lack of memory.
+	Evicting bool `json:"evicting,omitempty"`
+
 	// NoOwnApache says why the server cannot run a site's own Apache, with the remedy; "" if it can.
 	NoOwnApache string `json:"no_own_apache,omitempty"`
 

@@ -27,6 +27,7 @@ type Settings struct {
 	Suspended   bool     `json:"suspended,omitempty"`
 	LoginLimit  int      `json:"login_limit,omitempty"` // POSTs to login pages from one address in two minutes; 0 or less for no limit, -1 also in a copy
 	Shield      bool     `json:"shield,omitempty"`      // crawlers are turned away while its PHP is overloaded
+	Spread      bool     `json:"spread,omitempty"`      // the scheduler site sends its visitors to all servers
 	CacheRules
 
 	OwnCrontab string    `json:"own_crontab,omitempty"` // like UserSettings.Crontab, for this site alone
@@ -68,6 +69,17 @@ func (s *Site) SetSettings(own Settings) {
 func (s *Site) SetSuspended(own bool) {
 	s.Suspended, s.SuspendedWithAccount = own || s.AccountSuspended, !own && s.AccountSuspended
 	s.SuspendedForSplit = false
+}
+
+// SetSpread sets Spread from "on" or "off"; "" changes nothing.
+func (s *Site) SetSpread(text string) error { return setSwitch(&s.Spread, "spread", text) }
+
+func setSwitch(on *bool, name, text string) error {
+	if text != "" && text != "on" && text != "off" && text != "none" {
+		return fault.New(fault.Usage, `%s %.30q is not "on" or "off"`, name, text)
+	}
+	*on = text == "on" || text == "" && *on
+	return nil
 }
 
 // SetQuota sets the quota to a size such as "5G", or removes it with "none"; "" changes nothing.

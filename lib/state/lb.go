@@ -43,6 +43,21 @@ func (t *tx) drains() ([]lb.Drain, error) {
 		ORDER BY server, service, entry`)
 }
 
+// RoutedSites returns the sites for the scheduler lb.BySite, or nil if the setup does not use it.
+func (s *Store) RoutedSites(ctx context.Context, setup *lb.Setup) (*lb.Sites, error) {
+	if !setup.RoutesBySite() {
+		return nil, nil
+	}
+	domains, err := s.SiteDomains(ctx)
+	if err != nil {
+		return nil, err
+	}
+	spread, err := get(ctx, s, func(t *tx) ([]string, error) {
+		return t.names(`(SELECT domain AS name FROM site WHERE json_extract(spec, '$.spread'))`)
+	})
+	return &lb.Sites{Domains: domains, Spread: spread}, err
+}
+
 // Drained returns the ids of the servers that get no new connections for any service.
 func (s *Store) Drained(ctx context.Context) (map[string]bool, error) {
 	list, err := get(ctx, s, (*tx).drains)

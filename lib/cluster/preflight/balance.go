@@ -66,7 +66,7 @@ func (b Balance) engine(ctx context.Context) Result {
 			return r
 		}
 		out, _ := s.Command(ctx, "haproxy", "-v") // the engine reports that it does not start
-		if err := haproxy.CheckVersion(string(out)); err != nil {
+		if err := haproxy.CheckVersion(string(out), b.Setup.RoutesBySite()); err != nil {
 			return fail(fault.HintOf(err), "%v", err)
 		}
 		return r

@@ -32,6 +32,7 @@ type Plan struct {
 	Services []lb.ServiceReport
 	Managers []netip.Addr // the addresses of the manager, at most one of each family
 	Endpoint uint16       // port of the members' health endpoint; 0: the balancer checks their services
+	Sites    *lb.Sites    // nil unless a policy uses lb.BySite
 	Warnings []string     // for comments at the top
 
 	// CDN is lb.cdn if that includes the balancer, which then has to replace the X-Forwarded-Proto of everyone else.
@@ -63,7 +64,9 @@ func (p *Plan) Config(format string) ([]byte, error) {
 		Warnings                []string
 		CDN                     []netip.Prefix
 		Services, HTTP, Streams []virtualService // Streams: those that nginx passes through
-	}{Cluster: p.Cluster, Warnings: p.Warnings, CDN: p.CDN, Services: services}
+		BySite                  bool
+		Names                   []siteName
+	}{BySite: p.Sites != nil, Names: p.siteNames(), Cluster: p.Cluster, Warnings: p.Warnings, CDN: p.CDN, Services: services}
 	for _, s := range services {
 		if s.Check.Kind == health.HTTP {
 			data.HTTP = append(data.HTTP, s)
@@ -82,6 +85,7 @@ type virtualService struct {
 	Members   []realServer   // those that can be reached
 	AtManager netip.AddrPort // where the manager answers if all members fail; invalid: it does not
 	Endpoint  uint16
+	Clients   string // see Plan.sharedClients
 }
 
 // realServer is a real server for the templates and in the JSON.
@@ -100,7 +104,7 @@ func (m realServer) Addr() netip.AddrPort { return netip.AddrPortFrom(m.Address,
 // service returns a service with its real servers, for the templates and for JSON.
 func (p *Plan) service(report *lb.ServiceReport) virtualService {
 	policy := &report.Policy
-	s := virtualService{Policy: policy, Check: policy.Check.WithDefaults(), Endpoint: p.Endpoint}
+	s := virtualService{Policy: policy, Check: policy.Check.WithDefaults(), Endpoint: p.Endpoint, Clients: p.sharedClients(policy)}
 	s.Check.Status = strings.Join(strings.Fields(s.Check.Status), "") // no program allows spaces in it
 	s.Check.Slow = max(0, s.Check.Slow)
 

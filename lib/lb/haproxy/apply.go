@@ -99,7 +99,7 @@ func (e *Engine) Apply(ctx context.Context, ops []lb.Operation) error {
 			delete(want, key)
 		}
 	}
-	err = e.settle(ctx, current, want, mustReload)
+	err = e.settle(ctx, current, want, mustReload || current.wrongID)
 	if chains := diversion(want); err == nil && chains != diversion(current.services) {
 		err = firewall.Diverted.Put(ctx, chains)
 	}
@@ -127,6 +127,16 @@ func (e *Engine) changeServer(ctx context.Context, running *worker, op lb.Operat
 		// A new server is in maintenance until it gets its weight.
 		s = realServer{key: op.Key, addr: op.Addr, name: serverName(op.Addr, op.Real), weight: op.Real.Weight, maint: true}
 		values := serverValues(op.Addr, v, op.Real)
+		if hasIDs(v) {
+			// The ID is in use if the same server still has another address or port here.
+			taken := lb.ServerIDs{}
+			for _, other := range running.servers {
+				taken[other.id] = taken[other.id] || other.key == op.Key
+			}
+			s.id = taken.Take(op.Real.Name)
+			running.wrongID = running.wrongID || s.id != lb.ServerIDs{}.Take(op.Real.Name)
+			values += " id " + strconv.Itoa(s.id)
+		}
 		if running.addsNoChecks {
 			values = strings.Replace(values, watch, "", 1)
 		}
@@ -224,7 +234,8 @@ func (e *Engine) settle(ctx context.Context, current worker, want lb.Table, must
 }
 
 // Available returns an error unless a supported version of HAProxy is installed on the server of paths.
-func Available(paths host.Paths) error {
+// With bySite, it must support that scheduler.
+func Available(paths host.Paths, bySite bool) error {
 	program, err := layoutAt(paths).program()
 	if err != nil {
 		return err
@@ -235,7 +246,7 @@ func Available(paths host.Paths) error {
 	if err != nil {
 		return err
 	}
-	return CheckVersion(out)
+	return CheckVersion(out, bySite)
 }
 
 // versionPattern matches the version in the output of haproxy -v, and in the answer to "show info".
@@ -254,14 +265,17 @@ func olderThan(text string, minor int) bool {
 }
 
 // CheckVersion fails if text, the output of haproxy -v, names a version before 2.4: those cannot add servers
-// at runtime.
-func CheckVersion(text string) error {
-	const least = 4
-	if !olderThan(text, least) {
-		return nil
-	}
+// at runtime. The scheduler lb.BySite needs "balance hash" from 2.6.
+func CheckVersion(text string, bySite bool) error {
 	line, _, _ := strings.Cut(text, "\n")
-	return fault.Hint(fault.New(fault.Failed, "%s is installed, but 2.%d or newer is required", strings.TrimSpace(line), least), "iwx-lb engine ipvs")
+	switch line = strings.TrimSpace(line); {
+	case bySite && olderThan(text, 6):
+		return fault.Hint(fault.New(fault.Failed, "%s is installed, but scheduler site requires 2.6 or newer", line),
+			"upgrade HAProxy, or use another scheduler: iwx-lb edit web --scheduler wlc")
+	case olderThan(text, 4):
+		return fault.Hint(fault.New(fault.Failed, "%s is installed, but 2.4 or newer is required", line), "iwx-lb engine ipvs")
+	}
+	return nil
 }
 
 // program finds HAProxy.

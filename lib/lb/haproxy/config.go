@@ -40,16 +40,26 @@ func (l layout) configText(table lb.Table) string {
 		Key     netip.AddrPort
 		Section string   // its name in HAProxy
 		JSON    string   // a comment from which parseConfig gets the service back
+		Table   string   // the section that remembers its clients
 		Lines   []string // of its servers
 	}
 	var services []virtual
+	bySite := false
 	for _, key := range slices.SortedFunc(maps.Keys(table), netip.AddrPort.Compare) {
 		v := table[key]
 		line, _ := json.Marshal(serviceComment{key, v}) // cannot fail for these types
-		s := virtual{Virtual: v, Key: key, Section: proxyName(key), JSON: string(line)}
+		s := virtual{Virtual: v, Key: key, Section: proxyName(key), Table: proxyName(key), JSON: string(line)}
+		if owner := table[v.Clients]; owner.Persistence > 0 && owner.Clients == v.Clients { // Its port may be in use.
+			s.Table = proxyName(v.Clients)
+		}
+		bySite = bySite || v.Scheduler == lb.BySite
+		ids := lb.ServerIDs{}
 		for _, addr := range slices.SortedFunc(maps.Keys(v.Servers), netip.AddrPort.Compare) {
 			real := v.Servers[addr]
 			line := serverName(addr, real) + " " + serverValues(addr, v, real)
+			if hasIDs(v) {
+				line += " id " + strconv.Itoa(ids.Take(real.Name))
+			}
 			if real.Weight == 0 {
 				line += " disabled"
 			}
@@ -61,7 +71,9 @@ func (l layout) configText(table lb.Table) string {
 	if err := configurationTemplate().Execute(&b, struct {
 		User, Stats, States, Peer, Idle string
 		Services                        []virtual
-	}{l.user, l.stats, l.states, l.peer, fmt.Sprintf("%.0fs", lb.IdleLimit.Seconds()), services}); err != nil {
+		BySite                          bool
+		Slots                           int
+	}{l.user, l.stats, l.states, l.peer, fmt.Sprintf("%.0fs", lb.IdleLimit.Seconds()), services, bySite, detourSlots}); err != nil {
 		panic(err) // the template is wrong
 	}
 
@@ -76,6 +88,9 @@ func (l layout) configText(table lb.Table) string {
 	}
 	return head + hex.EncodeToString(h.Sum(nil)[:8]) + "\n" + body
 }
+
+// hasIDs reports whether the servers of a service need lb.ServerIDs.
+func hasIDs(v lb.Virtual) bool { return v.Scheduler == lb.BySite || v.Clients.IsValid() }
 
 // Options of a server.
 const (

@@ -40,8 +40,10 @@ type Engine struct {
 	master master
 	runner launcher
 
-	changing sync.Mutex // held by Apply
-	unsaved  bool       // the worker has changes that the configuration lacks
+	changing sync.Mutex        // held by Apply
+	unsaved  bool              // the worker has changes that the configuration lacks
+	sites    *lb.Sites         // what the maps have
+	maps     map[string]string // their texts, by file name
 }
 
 var _ lb.Engine = (*Engine)(nil)
@@ -50,7 +52,7 @@ var _ lb.Engine = (*Engine)(nil)
 // virtual service.
 func New(paths host.Paths) *Engine {
 	l := layoutAt(paths)
-	e := &Engine{layout: l, stats: commandSocket(l.stats), master: master{commandSocket(l.master)}}
+	e := &Engine{layout: l, stats: commandSocket(l.stats), master: master{commandSocket(l.master)}, maps: map[string]string{}}
 	if paths.Sandboxed() || !host.SystemdRunning() {
 		e.runner = backgroundLauncher{l, e.master}
 	} else {
@@ -121,6 +123,7 @@ type worker struct {
 	running      bool
 	mark         string       // identifies its configuration, see layout.configText
 	addsNoChecks bool         // it can add only servers without checks: HAProxy 2.4
+	wrongID      bool         // a new server could not get its ID, which takes a reload
 	services     lb.Table     // without servers
 	servers      []realServer // also deleted ones that still have connections
 }

@@ -23,6 +23,7 @@ const (
 type realServer struct {
 	key, addr netip.AddrPort
 	name      string // of the server in HAProxy
+	id        int    // with showStates
 	weight    int    // with showStates
 	maint     bool   // with showStates: in maintenance, so that it gets no new connections
 	sessions  int    // with showSessions
@@ -118,6 +119,7 @@ func parseStates(text string) ([]realServer, error) {
 		weight, err := strconv.Atoi(value("srv_uweight"))
 		admin, err2 := strconv.Atoi(value("srv_admin_state"))
 		if ours && err == nil && err2 == nil {
+			s.id, _ = strconv.Atoi(value("srv_id"))
 			s.weight, s.maint = weight, admin&adminMaint != 0
 			list = append(list, s)
 		}

@@ -120,6 +120,9 @@ type Pulse struct {
 	// notice the drain. It is nil without such a balancer, and from version 0.1.
 	Drained map[string]int `json:"drained,omitzero"`
 
+	// Busy has the domains of the sites whose workers have recently all been busy: true while they still are.
+	Busy map[string]bool `json:"busy,omitempty"`
+
 	SelfTest *SelfTest `json:"self_test,omitempty"` // nil from a server that has nothing to test, or an earlier version
 }
 

@@ -23,6 +23,7 @@ type Watcher struct {
 	Watch    func(ctx context.Context) (Watch, error)            // what to watch; called once a second
 	Broken   func() map[string]string                            // returns Pulse.Broken; called once a second; may be nil
 	Drained  func() map[string]int                               // returns Pulse.Drained; called once a second; may be nil
+	Busy     func() map[string]bool                              // returns Pulse.Busy; may be nil
 	SelfTest func() *health.SelfTest                             // may be nil
 	Report   func(ctx context.Context, pulse health.Pulse) error // gets a deadline; called by one goroutine
 	Alive    func()                                              // called before and after each reading; may be nil
@@ -101,6 +102,9 @@ func (w *Watcher) readAndReport(ctx context.Context) error {
 	w.took = w.Now().Sub(began)
 	if err != nil {
 		return err
+	}
+	if w.Busy != nil {
+		pulse.Busy = w.Busy()
 	}
 	every := reportEvery
 	if w.SelfTest != nil {

@@ -77,6 +77,9 @@ type wanted struct {
 	targets []health.Target
 	config  conf.Config
 
+	sites     *lb.Sites
+	siteEntry uint64 // the last change that sites includes
+
 	switching bool // the standby is taking over
 }
 
@@ -241,6 +244,16 @@ func (b *balancer) refresh(ctx context.Context, known map[string]health.Verdict)
 		}
 	}
 	next := &wanted{setup: setup, servers: servers, targets: lb.Targets(setup, servers), config: current.Config, switching: successor.Switching()}
+	if setup.RoutesBySite() {
+		if next.siteEntry, err = b.Store.LastSiteEntry(ctx); err != nil {
+			return err
+		}
+		if former := b.wanted.Load(); former != nil && former.sites != nil && former.siteEntry == next.siteEntry {
+			next.sites = former.sites
+		} else if next.sites, err = b.Store.RoutedSites(ctx, &setup); err != nil {
+			return err
+		}
+	}
 	if former := b.wanted.Swap(next); former == nil || !reflect.DeepEqual(former, next) {
 		b.checker.Set(next.targets, known)
 		b.reconciler.Wake()
@@ -377,7 +390,7 @@ func UsableEngines(ctx context.Context, s *local.Server) map[string]lb.Engine {
 func Usable(ctx context.Context, s *local.Server, engine string) error {
 	switch {
 	case engine == "haproxy":
-		return haproxy.Available(s.Paths)
+		return haproxy.Available(s.Paths, false)
 	case s.Sandboxed():
 		return fault.Hint(fault.New(fault.Failed, "engine %s runs in the kernel and cannot be used with an alternate root directory", engine), "iwx-lb engine haproxy")
 	}

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/lb/health"
 	"iwx/lib/lb/pulse"
 	"iwx/lib/site/selftest"
+	"iwx/lib/site/unit"
 )
 
 // staleAfter is how long a pulse is valid: more than three times the interval between two of them.
@@ -78,10 +79,10 @@ func (b *balancer) view() lb.View {
 		last, known := b.pulses[s.ID]
 		if known && b.Now().Sub(last.at) < staleAfter {
 			s.Unfit = cmp.Or(s.Unfit, w.setup.MissingVIP(s, &last.pulse))
-			s.Broken, s.Drained = last.pulse.Broken, last.pulse.Drained
+			s.Broken, s.Drained, s.Busy = last.pulse.Broken, last.pulse.Drained, last.pulse.Busy
 		}
 	}
-	return lb.View{Setup: w.setup, Servers: servers, Verdicts: b.checker.Verdicts(), SharePorts: w.config.LB.SharePorts && !b.Sandboxed()}
+	return lb.View{Setup: w.setup, Sites: w.sites, Servers: servers, Verdicts: b.checker.Verdicts(), SharePorts: w.config.LB.SharePorts && !b.Sandboxed()}
 }
 
 // ownPulse watches the manager's own services, as nodes watch theirs.
@@ -93,6 +94,7 @@ func (b *balancer) ownPulse(ctx context.Context) error {
 		},
 		Broken:   func() map[string]string { return desired.WhyBroken(b.Root) },
 		Drained:  endpoint.Files(b.Health).Drained,
+		Busy:     unit.On(b.Root, nil).BusySites,
 		SelfTest: func() *health.SelfTest { return selftest.Saved(b.Paths) },
 		Report: func(_ context.Context, p health.Pulse) error {
 			selftest.SaveOut(b.Paths, b.ReceivePulse(lb.ManagerID, p))

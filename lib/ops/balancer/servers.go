@@ -163,11 +163,14 @@ func Converge(ctx context.Context, b *client.Balancing, apply bool) ([]lb.Operat
 	if view.Actual, err = engine.Observe(ctx); err != nil {
 		return nil, err
 	}
+	if view.Sites, err = b.Store.RoutedSites(ctx, &b.Setup); err != nil {
+		return nil, err
+	}
 	desired, reports := view.Desired()
 	ops := lb.Diff(desired, view.Actual)
 	lb.Explain(ops, reports)
 	if apply && len(ops) > 0 {
-		err = engine.Apply(ctx, ops)
+		err = errors.Join(view.Route(ctx, engine, desired), engine.Apply(ctx, ops))
 	}
 	return ops, err
 }

@@ -207,6 +207,9 @@ func (r *inspection) collect() error {
 	var notices site.Report // nodes send theirs with the check of their sites
 	unit.On(r.Root, nil).Report(&notices)
 	r.addHere(append(own, nodestatus.Sites(&notices, true)...))
+	if err := r.suggestBySite(&notices, rows); err != nil {
+		return err
+	}
 	r.Own = append(r.Own, lbclient.SelfTests(r.ctx, r.Server)...)
 	last, err := r.Store.LastEntry(r.ctx)
 	r.Position, r.Head, r.Nodes = last, last, rows

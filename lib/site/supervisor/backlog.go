@@ -95,6 +95,7 @@ func (s *Supervisor) checkBacklogs() {
 			s.raiseShield(svc, q.perSecond())
 		}
 	}
+	s.noteBusy(queues)
 	s.noteRefusals()
 }
 

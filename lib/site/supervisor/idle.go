@@ -140,6 +140,9 @@ func (s *Supervisor) stopIdle() {
 			return
 		}
 		if q := s.backlogOf(svc, tables); q.waiting+len(q.running) == 0 && svc.run.process != nil {
+			if total > s.Budget {
+				s.countEviction()
+			}
 			total -= weight(svc)
 			s.stop(svc)
 		}

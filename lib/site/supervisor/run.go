@@ -71,6 +71,7 @@ func (s *Supervisor) wake(svc *service, broken bool) {
 		return
 	}
 	s.running[svc] = true
+	_ = os.WriteFile(s.RunMark(svc.Name), nil, 0o600) // Only iwx-site show depends on it.
 	s.start(svc)
 }
 
@@ -123,6 +124,7 @@ func (s *Supervisor) stop(svc *service) {
 	s.end(svc, svc.previous)
 	svc.run, svc.retryAt, svc.queue = nil, time.Time{}, nil
 	delete(s.running, svc)
+	_ = os.Remove(s.RunMark(svc.Name))
 	if err := s.arm(svc, unix.EPOLL_CTL_MOD); err != nil {
 		s.Log.Error("cannot watch a socket", "site", svc.site.Domain, "error", err)
 	}

@@ -52,6 +52,7 @@ type Supervisor struct {
 	sockets  map[int32]*service  // by file descriptor
 	running  map[*service]bool
 	refusals map[string]*refusals // by domain
+	pressure pressure
 	closed   bool
 }
 
@@ -77,7 +78,9 @@ func (s *Supervisor) Open() (err error) {
 	s.running, s.refusals, s.workers = map[*service]bool{}, map[string]*refusals{}, map[string]*service{}
 	s.siteLog.path, s.caches.dir = s.SiteLog, s.SiteCache
 	s.slices.init(s.Units)
-	for _, dir := range []string{s.SiteRun, s.SiteScratch, s.SiteCache} {
+	s.pressure.full = map[string]time.Time{}
+	_ = os.RemoveAll(s.RunMark("")) // A killed daemon leaves its marks behind.
+	for _, dir := range []string{s.SiteRun, s.RunMark(""), s.SiteScratch, s.SiteCache} {
 		if err := errors.Join(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o711)); err != nil {
 			return err
 		}

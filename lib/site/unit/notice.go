@@ -28,6 +28,10 @@ const (
 	AtCPU      = "cpu"
 	AtTasks    = "tasks"
 	OfProgram  = "program." // begins the kinds about a site's own programs, so that one cannot hide another
+
+	// These are about the whole server, and have no domain.
+	Busy     = "busy"     // see BusySites
+	Evicting = "evicting" // see site.Report
 )
 
 // NoticeLasts is how long a notice is reported after the last time that it applied.
@@ -67,7 +71,7 @@ func (u Units) Notices() (list []Notice) {
 	for _, e := range entries {
 		kind, domain, _ := strings.Cut(e.Name(), "_")
 		info, err := e.Info()
-		if err != nil || strings.HasPrefix(kind, ".") || domain == SelfTest || wait.FileAge(info.ModTime()) > NoticeLasts {
+		if err != nil || strings.HasPrefix(kind, ".") || domain == "" || domain == SelfTest || wait.FileAge(info.ModTime()) > NoticeLasts {
 			continue
 		}
 		if text, err := os.ReadFile(filepath.Join(u.notices(), e.Name())); err == nil {
@@ -79,6 +83,7 @@ func (u Units) Notices() (list []Notice) {
 
 // Report adds the current notices to a server's report.
 func (u Units) Report(r *site.Report) {
+	r.Evicting = u.Noted(Evicting, "", NoticeLasts) != ""
 	for _, n := range u.Notices() {
 		list := &r.Failing
 		switch n.Kind {

@@ -40,6 +40,9 @@ func (v *exportVerb) Run(c *cli.Context, b *balancing) error {
 	if slices.ContainsFunc(b.Config.LB.TrustedProxies(), func(p netip.Prefix) bool { return slices.Contains(cdn, p) }) {
 		plan.CDN = cdn
 	}
+	if plan.Sites, err = b.Store.RoutedSites(c, &b.Setup); err != nil {
+		return err
+	}
 	if v.Endpoint {
 		plan.Endpoint = uint16(b.Config.LB.EndpointPort)
 	}

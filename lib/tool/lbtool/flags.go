@@ -10,6 +10,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/lb"
+	"iwx/lib/lb/haproxy"
 	"iwx/lib/lb/health"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -17,7 +18,7 @@ import (
 
 // policyFlags are the flags for the settings of a policy. Settings without a flag do not change.
 type policyFlags struct {
-	Scheduler     string         `placeholder:"NAME" complete:"scheduler" help:"How to choose the server for a new connection: wlc, rr, wrr, lc, lblc, sh, ..."`
+	Scheduler     string         `placeholder:"NAME" complete:"scheduler" help:"How to choose the server for a new connection: wlc, site, rr, wrr, lc, lblc, sh, ..."`
 	Persistence   *time.Duration `placeholder:"TIME" help:"Keep a client on the same server for this long (0 disables it)."`
 	Forwarding    string         `placeholder:"HOW" complete:"forwarding" help:"Forwarding method: dr, nat, tun or proxy."`
 	Weight        map[string]int `placeholder:"NODE=N" mapsep:"," complete:"server" help:"Server weight, from 0 (no new connections) to 255."`
@@ -42,6 +43,11 @@ type policyFlags struct {
 // apply sets the fields of a policy for which a flag was given, and converts server names to ids. It does not
 // validate the result: lb.Setup does that.
 func (f *policyFlags) apply(b *balancing, p *lb.Policy) error {
+	if f.Scheduler == lb.BySite && b.Setup.Engine == "haproxy" && !b.Setup.External {
+		if err := haproxy.Available(b.Paths, true); err != nil {
+			return err
+		}
+	}
 	p.Scheduler = cmp.Or(f.Scheduler, p.Scheduler)
 	p.Forwarding = cmp.Or(lb.Forwarding(f.Forwarding), p.Forwarding)
 	p.Fallback = cmp.Or(lb.Fallback(f.Fallback), p.Fallback)

@@ -13,12 +13,14 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
+	"iwx/lib/nodestatus/logs"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/lifecycle"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
+	"iwx/lib/site/unit"
 	"iwx/lib/state"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
@@ -151,6 +153,11 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 	// For people, the nodes are a table of their own.
 	table := siteTable(server)
 	table.Columns = slices.Concat(table.Columns, diskColumns(server, v.Output), ownershipColumns(c, server, &row.Site), cacheColumns())
+	running := sync.OnceValue(func() []string { // The status reports servers that do not answer.
+		names, _, _ := logs.AskAll(c, server, unit.RunningService, row.Domain, time.Second, func(string) string { return "" })
+		return slices.DeleteFunc(names, func(name string) bool { return name == "" })
+	})
+	table.Columns = append(table.Columns, cli.Column[state.SiteRow]{Name: "running_on", Value: func(state.SiteRow) any { return running() }})
 	if !v.Human() || v.Columns != nil {
 		afterEntry := slices.IndexFunc(table.Columns, func(c cli.Column[state.SiteRow]) bool { return c.Name == "entry" }) + 1 // its released position
 		table.Columns = slices.Insert(table.Columns, afterEntry, cli.Column[state.SiteRow]{Name: "nodes", Value: func(state.SiteRow) any { return list }})
@@ -184,6 +191,7 @@ func cacheColumns() []cli.Column[state.SiteRow] {
 		{Name: "query_timeout", Value: func(s state.SiteRow) any {
 			return map[bool]any{true: s.QueryLimit(0)}[s.QueryTimeout != 0]
 		}, Detail: true, OmitIfEmpty: true},
+		{Name: "spread", Value: func(s state.SiteRow) any { return map[bool]any{true: true}[s.Spread] }, Detail: true, OmitIfEmpty: true},
 	}
 }
 

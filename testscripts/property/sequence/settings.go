@@ -16,7 +16,7 @@ func samples() map[string]string {
 		"htaccess": `"own"`, "index": `["start.html"]`, "not_found": "true", "closed": `["^/private"]`,
 		"php_settings": `["memory_limit=99M"]`, "suspended": "true", "account_suspended": "true",
 		"own_crontab": `"@yearly false\n"`,
-		"crontab":     `"@yearly true\n"`, "mail_hourly": "77", "query_timeout": "600", "limits": `{"connections": 20}`,
+		"crontab":     `"@yearly true\n"`, "mail_hourly": "77", "spread": "true", "query_timeout": "600", "limits": `{"connections": 20}`,
 
 		// The page has to run, with the files and the database that iwx detects.
 		"docroot": "", "template": "", "php": "", "redirect": "", "proxy": "", "app_dirs": "", "app_databases": "",

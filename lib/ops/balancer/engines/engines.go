@@ -127,7 +127,7 @@ func PrepareStart(ctx context.Context, b *client.Balancing) error {
 // does not disturb the engine in use. Repeating it is safe.
 func prepareHAProxy(ctx context.Context, s *local.Server, setup *lb.Setup) error {
 	programs := []string{"nftables", "haproxy"}
-	if _, noNFT := exec.LookPath("nft"); noNFT != nil || haproxy.Available(s.Paths) != nil {
+	if _, noNFT := exec.LookPath("nft"); noNFT != nil || haproxy.Available(s.Paths, false) != nil {
 		if err := feature.NewInstaller(ctx, s, s.Paths).Run(programs); err != nil {
 			return err
 		}

@@ -27,6 +27,7 @@ type Options struct {
 	CacheKeep           []string `placeholder:"RULE,..." help:"Stop ignoring this, even if it is on a built-in list."`
 	LoginLimit          string   `placeholder:"N" help:"Maximum login attempts from one address in two minutes, \"none\" or \"default\"; see iwx-floods(7)."`
 	Shield              string   `bare:"on" placeholder:"on|off" help:"Turn crawlers away while the site's PHP is overloaded; see iwx-floods(7)."`
+	Spread              string   `bare:"on" placeholder:"on|off" help:"Always use all servers, even with the scheduler site; see iwx-balancing(7)."`
 	Memory              string   `placeholder:"SIZE" help:"Memory limit per server: a size such as 1G, \"none\" or \"default\"."`
 	CPU                 string   `name:"cpu" placeholder:"PERCENT" help:"CPU limit per server: a percentage of one core such as 150%, \"none\" or \"default\"."`
 	Tasks               string   `placeholder:"N" help:"Maximum processes and threads per server: a number, \"none\" or \"default\"."`
@@ -46,6 +47,7 @@ func (o *Options) apply(s *site.Site) []error {
 		s.CacheRules.Change(words(o.CacheIgnore), words(o.CacheKeep)),
 		s.SetLoginLimit(o.LoginLimit),
 		s.SetShield(o.Shield),
+		s.SetSpread(o.Spread),
 	}, o.applyToUser(s)...)
 }
 

@@ -1,0 +1,84 @@
+package export_test
+
+import (
+	"bytes"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"testing"
+	"time"
+
+	"iwx/lib/lb"
+	"iwx/lib/lb/export"
+	"iwx/lib/lb/health"
+	"iwx/lib/sys/testenv"
+)
+
+func TestBySite(t *testing.T) {
+	for format, start := range map[string]func(*testing.T, []byte){"haproxy": func(t *testing.T, text []byte) { haproxy(t, text) }, "nginx": nginx} {
+		t.Run(format, func(t *testing.T) {
+			testenv.Need(t, format)
+			plan := &export.Plan{Sites: &lb.Sites{Spread: []string{"big.test"}, Domains: map[string]string{
+				"a.test": "a.test", "www.a.test": "a.test", "alias.test": "a.test", "*.alias.test": "a.test", "big.test": "big.test",
+			}}}
+			for kind, serve := range map[health.Kind]func(http.Handler) *httptest.Server{health.HTTP: httptest.NewServer, health.HTTPS: httptest.NewTLSServer} {
+				vip := testenv.FreePort(t, "127.0.0.9")
+				r := lb.ServiceReport{Policy: policy(string(kind), "127.0.0.9", vip.Port(), kind, func(p *lb.Policy) { p.Scheduler = lb.BySite })}
+				for _, name := range []string{"web1", "web2", "web3"} {
+					s := serve(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, name) }))
+					t.Cleanup(s.Close)
+					r.Members = append(r.Members, lb.MemberReport{Name: name, Addr: netip.MustParseAddrPort(s.Listener.Addr().String())})
+				}
+				plan.Services = append(plan.Services, r)
+			}
+			start(t, config(t, plan, format))
+			get := func(p lb.Policy, host string) (name []byte) {
+				request, err := http.NewRequest("GET", p.Service+"://"+p.Key().String(), nil)
+				check(t, err)
+				request.Host, request.Close = host, true
+				transport := &http.Transport{TLSClientConfig: &tls.Config{ServerName: host, InsecureSkipVerify: true}}
+				testenv.Until(t, format+" answers", func() bool {
+					response, err := transport.RoundTrip(request)
+					if err == nil {
+						defer response.Body.Close()
+						name, err = io.ReadAll(response.Body)
+					}
+					return err == nil
+				})
+				return name
+			}
+			// usual returns the server that gets at least three quarters of a host's connections. HAProxy passes a few
+			// on, when it has not yet noticed that the previous one was closed.
+			usual := func(host string) string {
+				counts := map[string]int{}
+				for i := range 40 {
+					name := string(get(plan.Services[i%2].Policy, host))
+					if counts[name]++; counts[name] == 30 {
+						return name
+					}
+				}
+				return ""
+			}
+			home := usual("a.test")
+			for host, want := range map[string]string{"www.a.test": home, "Alias.test": home, "x.y.alias.test": home, "big.test": ""} {
+				if got := usual(host); got != want || home == "" {
+					t.Errorf("%s goes to %q, want %q", host, got, want)
+				}
+			}
+		})
+	}
+}
+
+func TestSharedPersistence(t *testing.T) {
+	stay := func(p *lb.Policy) { p.Persistence = time.Minute }
+	plan := &export.Plan{Cluster: "shop", Services: []lb.ServiceReport{
+		pool(policy("http", "192.0.2.80", 80, health.HTTP, stay)), pool(policy("https", "192.0.2.80", 443, health.HTTPS, stay)),
+	}}
+	text := config(t, plan, "haproxy")
+	if bytes.Count(text, []byte("stick-table")) != 1 || !bytes.Contains(text, []byte("stick on src table iwx_https_192_0_2_80\n")) {
+		t.Errorf("HTTP and HTTPS do not share a table:\n%s", text)
+	}
+}
