@@ -15,6 +15,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
+	"iwx/lib/site/crontab"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/sftp"
 	"iwx/lib/site/unit"
@@ -205,6 +206,9 @@ func (a *applier) lockOut(ctx context.Context, specs, sites []site.Spec) error {
 		formerUser := a.begun[spec.Domain].FormerUser
 		switch {
 		case active[spec.UID]:
+			if spec.Suspended && !spec.Deleted {
+				crontab.KillJobs(&spec.Site, unit.Processes(func(uid uint32) bool { return uid == spec.UID })[spec.UID])
+			}
 			continue
 		case inUse[spec.UID] && spec.Deleted: // only suspended sites are left
 			spec.Deleted, spec.Suspended = false, true

@@ -108,6 +108,9 @@ func (c Cron) render(s Source) (string, error) {
 	set("SHELL", c.Shell)
 	set(job.LeaseVar, c.Paths.JobLease)
 	set(job.LogVar, s.Log(c.Paths.Root))
+	if s.Own {
+		set(markVar, s.ID())
+	}
 	for _, v := range localhost.CommandEnv(c.Paths, s.Site, "/usr/bin:/bin:/usr/sbin:/sbin:/usr/local/bin") {
 		set(v[0], v[1])
 	}
