@@ -54,6 +54,9 @@ func unsafeOnNFS(root string, s *site.Site, delegations bool) (list []condition.
 // foreignHandler matches a directive that passes scripts to the PHP of another host.
 var foreignHandler = input.Pattern(`(?i)^SetHandler \S*php`)
 
+// adoptedHandler matches those that a site's own Apache passes to its PHP.
+var adoptedHandler = input.Pattern(`(?i)^SetHandler "?(application/x-httpd-(ea-)?php\d*|php\d*-script)"?$`)
+
 // foreignPHP returns a warning for the first directive in a site's .htaccess files that is meant for another kind of
 // PHP. Directives within <IfModule> do not count. settings has the texts of the files, by name.
 func foreignPHP(s *site.Site, settings map[string]string) []condition.Condition {
@@ -67,10 +70,14 @@ func foreignPHP(s *site.Site, settings map[string]string) []condition.Condition 
 		}
 		for words := range webmodule.ApacheDirectives(settings[name]) {
 			detail := fmt.Sprintf("%.30s in %s %s", words[0], filepath.Join(s.DocumentRoot(), name), effect)
-			switch {
+			switch line := strings.Join(words, " "); {
 			case strings.HasPrefix(strings.ToLower(words[0]), "php_"):
 				return []condition.Condition{siteWarning(s, "ignored", detail+": such settings belong in .user.ini there", "to set it for the site instead: iwx-site edit DOMAIN --php-set NAME=VALUE")}
-			case s.HasOwnApache() && foreignHandler().MatchString(strings.Join(words, " ")):
+			case s.Htaccess == site.FullHtaccess && adoptedHandler().MatchString(line):
+				// The rule that corrects the handler follows the customer's rules, so it does not always run.
+				detail = fmt.Sprintf("SetHandler in %s makes Apache send the source of scripts that match a rewrite rule with [L]", filepath.Join(s.DocumentRoot(), name))
+				return []condition.Condition{siteWarning(s, "open", detail, "remove that line, or run: "+OfferOwn(s.Domain))}
+			case s.HasOwnApache() && foreignHandler().MatchString(line) && !adoptedHandler().MatchString(line):
 				return []condition.Condition{siteWarning(s, "ignored", detail+": it names the PHP of another host", "remove that line; to choose a version: iwx-site edit DOMAIN --php VERSION")}
 			}
 		}
