@@ -17,8 +17,8 @@ func CopyOf(original, have *archive.Account, domain string) *archive.Account {
 	inventory.Strip(inventory.Clone, &copied)
 	copied.User, copied.Sites, copied.Databases = have.User, copied.Sites[:1], nil
 	s := &copied.Sites[0]
-	for i, p := range s.Programs { // They might work on the original's queue. A site that only moves keeps its domain.
-		s.Programs[i].Stopped = p.Stopped || !p.Web && domain != s.Domain
+	for i, p := range s.Programs { // They might work on the original's queue.
+		s.Programs[i].Stopped = !p.Web
 	}
 	s.Domain = domain
 	for i, d := range original.Databases {

@@ -47,6 +47,7 @@ func TestSequences(t *testing.T) {
 	}{
 		{Rollback, Create, Database}, {Rollback, Create, DatabaseUser}, {Rollback, Change, DatabaseUser}, {Rollback, Change, Site},
 		{Rollback, Omit, Site}, {Import, Keep, Mailbox}, {Clone, Change, Site}, {Restore, Create, Database}, {Apply, Delete, Site}, {Apply, Change, Records},
+		{Rollback, Create, Program}, {Restore, Create, Program}, {Apply, Delete, Program},
 	} {
 		if seen[fmt.Sprint(c.op, c.action, c.kind)] == 0 {
 			t.Errorf("no sequence had %v", c)
@@ -140,7 +141,7 @@ func deleteSite(a *archive.Account, i int) {
 func (h *history) edited(a *archive.Account) *archive.Account {
 	a = a.Copy()
 	for range 3 {
-		switch n := h.IntN(14); {
+		switch n := h.IntN(16); {
 		case n == 0:
 			h.addSite(a)
 		case n == 1 && len(a.Sites) > 1:
@@ -163,6 +164,11 @@ func (h *history) edited(a *archive.Account) *archive.Account {
 			a.Zones = []dns.Zone{{Name: name, Imported: true, Sets: []dns.Set{{Name: "www", Type: "TXT"}}}}
 			a.MailDomains = []archive.MailDomain{{Name: name, Key: "key"}}
 			a.Addresses = []mail.Address{{Name: "ann@" + name, Hash: "hash"}}
+		case n == 8:
+			s := &a.Sites[h.IntN(len(a.Sites))]
+			s.Programs = append(s.Programs, site.Program{Name: h.name("p%d"), Command: []string{"sleep", h.name("%d")}})
+		case n == 9 && len(a.Sites[0].Programs) > 0:
+			a.Sites[0].Programs = a.Sites[0].Programs[1:]
 		default:
 			h.editField(reflect.ValueOf(a).Elem())
 		}
@@ -236,7 +242,8 @@ func differences(a, b values) (list []place) {
 func names(steps []Step, at place) bool {
 	return slices.ContainsFunc(steps, func(s Step) bool {
 		return s.Kind == at.kind && s.Name == at.name && (s.Fields == nil || slices.Contains(s.Fields, at.field)) ||
-			s.Kind == Zone && s.Fields == nil && strings.HasSuffix(at.name, " in "+s.Name)
+			s.Kind == Zone && s.Fields == nil && strings.HasSuffix(at.name, " in "+s.Name) ||
+			s.Kind == Site && s.Fields == nil && at.kind == Program && strings.HasSuffix(at.name, " of "+s.Name)
 	})
 }
 
@@ -292,6 +299,7 @@ func (h *history) rollBack() {
 	after, changed := h.run(Request{Op: Rollback, Have: h.live, Want: then})
 	for _, at := range changed {
 		returns := (at.kind == Database || at.kind == DatabaseUser) && before[place{at.kind, at.name, ""}] == nil
+		returns = returns || at.kind == Program && (at.field != "stopped" || before[place{at.kind, at.name, ""}] == nil)
 		h.require(returns || at.field == "crontab" || at.field == "own_crontab" || at.field == "grants" || at.field == "database" && before[at] == nil, "rolled back", at)
 	}
 	h.require(after.Crontab == then.Crontab, "the crontab", after.Crontab)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"iwx/lib/archive/reconcile"
+	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
@@ -38,6 +39,9 @@ func (r *run) list() {
 		r.result.Sites = append(r.result.Sites, s)
 		add("keep", "site", s.Domain, s.RelativeRoot(), when(s.PHP != "", "PHP "+s.PHP), when(s.Certificate != "", "certificate"),
 			when(s.OwnCrontab != "", "crontab"), when(s.Redirect != "", "redirects to "+s.Redirect), when(s.Suspended, "suspended"), when(s.Aliases != nil, "also "+strings.Join(s.Aliases, " ")))
+		for _, program := range s.Programs {
+			add("keep", reconcile.Program, program.Name+" of "+s.Domain, queue.Join(program.Command), when(program.Stopped, "stopped"))
+		}
 	}
 	for _, d := range r.Databases {
 		add("refresh", "database", d.Name)

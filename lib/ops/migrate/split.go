@@ -141,6 +141,10 @@ func (m *Importer) replaceWithClone(domain, provisional string, w await.Flags) e
 	moved.AccountSuspended = row.AccountSuspended
 	moved.SetSuspended(clone.Suspended || row.OwnSettings().Suspended && !row.SuspendedForSplit)
 	moved.OwnCrontab = string(movesOf(ownership.Tree{Site: &row.Site, Root: m.server.Root}, moved.Dir).apply([]byte(row.OwnCrontab)))
+	moved.Programs = lists.Map(moved.Programs, func(p site.Program) site.Program { // The clone's workers are all stopped.
+		p.Stopped = slices.ContainsFunc(row.Programs, func(old site.Program) bool { return old.Name == p.Name && old.Stopped })
+		return p
+	})
 	kept := row.DocumentRoot()
 	if own := row.OwnDatabase(); own != nil { // Other sites may use it.
 		server, err := database.Open(m.ctx, m.server)

@@ -20,6 +20,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/job"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/input"
 )
 
 type programVerbs struct {
@@ -72,10 +73,17 @@ type programSetVerb struct {
 	Command     cli.Argv      `arg:"" passthrough:"partial" complete:"command" help:"The command and its arguments, after --."`
 }
 
+// shellSyntax matches the assignment of a variable, and a whole command line in one argument.
+var shellSyntax = input.Pattern(`^\w+=|^[^/]*\s|\s[^/]*$`)
+
 // Run defines the program from the flags alone, except that a stopped worker stays stopped.
 func (v *programSetVerb) Run(c *cli.Context, server *local.Server) error {
 	if v.Copies < 1 || v.StopTimeout < time.Second {
 		return fault.New(fault.Usage, "--copies must be at least 1, and --stop-timeout at least 1s")
+	}
+	if len(v.Command) > 0 && shellSyntax().MatchString(v.Command[0]) {
+		return fault.Hint(fault.New(fault.Usage, "%.100q is not the name of a program; the command does not go through a shell", v.Command[0]),
+			"pass each argument separately, and set variables with env: -- env NODE_ENV=production npm start")
 	}
 	return v.edit(c, server, "set", true, func(s *site.Site, i int) {
 		p := site.Program{Name: v.Name, Command: v.Command, Web: v.Web, Copies: v.Copies, StopTimeout: int(v.StopTimeout / time.Second)}

@@ -1,6 +1,7 @@
 package sequence
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -325,11 +326,12 @@ func (r *run) rollBack() {
 			want = r.snapshot
 			then = *lists.Find(want.parts(s.user, "sites"), func(s fact) bool { return want.databaseOf(s) == d })
 		}
+		r.expect(now, "programs", cmp.Or(want.get(then, "programs"), before.get(now, "programs"))) // A newer one stays.
 		r.expect(now, "own_crontab", want.get(then, "own_crontab"))
 		r.expect(now, "data", want.get(then, "data"))
 		r.expect(d, "data", want.get(d, "data"))
 	}
-	r.checkBack(before, "data", "databases", "database_users", "crontab", "own_crontab")
+	r.checkBack(before, "data", "databases", "database_users", "crontab", "own_crontab", "programs")
 }
 
 func (r *run) exportAndImport() {

@@ -21,7 +21,8 @@ func samples() map[string]string {
 		// The page has to run, with the files and the database that iwx detects.
 		"docroot": "", "template": "", "php": "", "redirect": "", "proxy": "", "app_dirs": "", "app_databases": "",
 
-		"programs": "", // They are parts instead of a value; see site-programs.txtar.
+		// It is stopped, because this cluster has no cron to run workers.
+		"programs": `[{"name": "queue", "command": ["sleep", "600"], "copies": 2, "stopped": true}]`,
 
 		// These need Varnish, or a file system with quotas.
 		"cache": "", "cache_ignore": "", "cache_keep": "", "login_limit": "", "shield": "", "quota": "",

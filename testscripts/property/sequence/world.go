@@ -45,7 +45,7 @@ func (w world) add(at fact, table map[string]any) {
 		for _, item := range list {
 			if part, is := item.(map[string]any); is && key == "sets" {
 				w[fact{at.user, at.kind, at.name, fmt.Sprint(part["name"], " ", part["type"])}], value = fmt.Sprint(part["data"], part["ttl"]), ""
-			} else if is {
+			} else if is && key != "programs" { // Their names are not unique, so they count as one value of their site.
 				w.add(fact{at.user, key, cmp.Or(part["domain"], part["name"]).(string), ""}, part)
 				value = ""
 			}

@@ -101,7 +101,7 @@ func Follow(ctx context.Context, server *local.Server, gone, renamed *site.Site)
 	} else if changed != nil {
 		server.Notef("changed the address in %s", human.JoinAtMost(changed, 10))
 	}
-	if left = append(left, settingsWith(ctx, server, gone)...); left != nil {
+	if left = append(left, settingsWith(ctx, server, gone, renamed)...); left != nil {
 		server.Warnf("the old address is still in %s", human.JoinAtMost(left, 10))
 	}
 	for _, dir := range wordPress {
@@ -112,18 +112,23 @@ func Follow(ctx context.Context, server *local.Server, gone, renamed *site.Site)
 }
 
 // settingsWith names the settings of a user that mention the names which a site has given up.
-func settingsWith(ctx context.Context, server *local.Server, gone *site.Site) (places []string) {
+func settingsWith(ctx context.Context, server *local.Server, gone, renamed *site.Site) (places []string) {
 	names := regexp.MustCompile(`(?i)(://|[\s='"])(www\.)?(` + lists.Join(gone.Names(), "|", regexp.QuoteMeta) + `)($|[^\w.-])`)
 	if names.MatchString(gone.Crontab) {
 		places = append(places, "the crontab")
 	}
-	list, err := sites.OfUser(ctx, server, gone)
+	list, err := sites.OfUser(ctx, server, renamed)
 	if err != nil {
 		server.Warnf("other sites may still lead to the old address: %s", err)
 	}
 	for _, s := range list {
 		if names.MatchString(s.OwnCrontab) {
 			places = append(places, "the crontab of site "+s.Domain)
+		}
+		for _, p := range s.Programs {
+			if names.MatchString(strings.Join(p.Command, " ")) {
+				places = append(places, fmt.Sprintf("the command of %s of %s", p, s.Domain))
+			}
 		}
 		if names.MatchString(s.Redirect + s.Proxy) {
 			places = append(places, "the target of site "+s.Domain)

@@ -2,6 +2,7 @@ package ownership
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"io/fs"
 	"os"
@@ -114,6 +115,15 @@ func (v *view) search(ctx context.Context, settled *Map) error {
 	}
 	defer root.Close()
 	v.pending = slices.Concat(settled.Paths(v.Site, Own), settled.Paths(v.Site, Shared))
+	expand := strings.NewReplacer("$HOME", v.Site.Home, "${HOME}", v.Site.Home)
+	for _, p := range v.Site.Programs {
+		for _, word := range p.Command {
+			if word = expand.Replace(word); !path.IsAbs(word) {
+				word = cmp.Or(p.Directory, v.Site.RelativeRoot()) + "/" + word
+			}
+			v.follow(settled, word)
+		}
+	}
 	for i := 0; i < len(v.pending) && err == nil; i++ {
 		v.read(settled, v.pending[i], ReadText(root, v.pending[i], searchSize))
 		err = archive.Walk(root, v.pending[i], func(in *os.Root, dir string, e fs.DirEntry) error {

@@ -36,6 +36,11 @@ func TestFind(t *testing.T) {
 			nil, "home/loop||home/out|database ann_a,database ann_ab"},
 		{"redirect", "home/a/public", "home/a/public", files{"home/a/.env": "DB_NAME=ann_a"},
 			func(s *site.Site) { s.Redirect = "https://b.example/" }, "||database ann_a,home/a|database ann_ab"},
+		{"a worker's script", "home/a", "home/b", files{"home/a/x": "", "home/b/x": "", "home/bot/artisan": "", "home/bot/.env": "DB_NAME=ann_a"},
+			func(s *site.Site) {
+				s.Programs = []site.Program{{Command: []string{"/bin/php", "$HOME/bot/artisan", "work"}}}
+			},
+			"database ann_a,home/a,home/bot||home/b|database ann_ab"},
 		{"corrected", "home/a/public", "home/b", files{"home/a/.env": "DB_NAME=ann_a", "home/b/.env": "DB_NAME=ann_ab", "home/data/x": ""},
 			func(s *site.Site) { s.AppDirs, s.AppDatabases = []string{"home/data"}, []string{"ann_ab"} },
 			"database ann_ab,home/a/public,home/data||home/b|database ann_a,home/a/.env"},
