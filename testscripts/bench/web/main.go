@@ -5,6 +5,7 @@
 //
 //	web BINDIR [CONTENDER...]
 //	web BINDIR php                        changes to many PHP sites on a cluster
+//	web BINDIR scale [FLAG...]            the schedulers wlc and site, with WordPress on 1, 2 and 4 servers
 //	web BINDIR pages [PART...]            what WordPress pages cost, or the parts warm, stopped, cache, floods and many
 //
 // With QUICK=1 it only shows that all of this works, see [load.Quick]. It needs root, and changes nothing outside its own namespaces. Balancers that use
@@ -56,6 +57,9 @@ func bench(ctx context.Context, bin string, names []string) error {
 	switch {
 	case slices.Equal(names, []string{"php"}):
 		only, names = (*field).php, nil
+	case len(names) > 0 && names[0] == "scale":
+		args := names[1:]
+		only, names = func(f *field, ctx context.Context, w io.Writer) error { return f.scale(ctx, w, args) }, nil
 	case len(names) > 0 && names[0] == "pages":
 		parts := names[1:]
 		only, names = func(f *field, ctx context.Context, w io.Writer) error { return f.pages(ctx, w, parts...) }, nil
