@@ -96,6 +96,8 @@ type realServer struct {
 	Weight   int        `json:"weight"` // 0: takes no new connections
 	Draining bool       `json:"draining"`
 	Backup   bool       `json:"backup,omitempty"` // it gets connections only when no other member is left
+
+	usualWeight int // when it is not drained
 }
 
 // Addr returns the address with the port.
@@ -130,10 +132,11 @@ func (p *Plan) service(report *lb.ServiceReport) virtualService {
 			continue
 		}
 		weight := policy.ScheduledWeight(m.Server)
+		member := realServer{m.Name, m.Addr.Addr(), m.Addr.Port(), weight, m.Draining, policy.OneServer && i != primary, weight}
 		if m.Draining && p.Endpoint == 0 { // An endpoint reports the drain, and its end.
-			weight = 0
+			member.Weight = 0
 		}
-		s.Members = append(s.Members, realServer{m.Name, m.Addr.Addr(), m.Addr.Port(), weight, m.Draining, policy.OneServer && i != primary})
+		s.Members = append(s.Members, member)
 	}
 	return s
 }
@@ -167,6 +170,20 @@ func (s virtualService) CheckTimeout() time.Duration {
 // Hashed reports whether nginx selects a member by the client's address.
 func (s virtualService) Hashed() bool {
 	return !s.OneServer && (s.Persistence > 0 || s.Scheduler == "sh" || s.Scheduler == "mh")
+}
+
+// HashWeight returns the weight that a drained member keeps in nginx, or 0 if it needs none. nginx hashes over the
+// weights of all members, even those that are down, so another weight would move the others' sites and clients.
+func (s virtualService) HashWeight(m realServer) int {
+	if !s.Hashed() && !s.BySite() || s.Scheduler == "rr" || s.Scheduler == "lc" {
+		return 0
+	}
+	return m.usualWeight
+}
+
+// Idle reports whether no member takes new connections.
+func (s virtualService) Idle() bool {
+	return !slices.ContainsFunc(s.Members, func(m realServer) bool { return m.Weight > 0 })
 }
 
 // RealServers returns the members that keepalived can reach: those of the virtual address's

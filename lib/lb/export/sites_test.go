@@ -82,3 +82,26 @@ func TestSharedPersistence(t *testing.T) {
 		t.Errorf("HTTP and HTTPS do not share a table:\n%s", text)
 	}
 }
+
+func TestDrainKeepsNginxHash(t *testing.T) {
+	for name, edit := range map[string]func(*lb.Policy){
+		"site":        func(p *lb.Policy) { p.Scheduler = lb.BySite },
+		"persistence": func(p *lb.Policy) { p.Persistence = time.Minute },
+	} {
+		for _, all := range []bool{false, true} {
+			r := lb.ServiceReport{Policy: policy("http", "192.0.2.80", 80, health.HTTP, edit), Members: []lb.MemberReport{
+				{Name: "web1", Addr: netip.MustParseAddrPort("192.0.2.11:80"), Draining: true},
+				{Name: "web2", Addr: netip.MustParseAddrPort("192.0.2.12:80"), Draining: all},
+			}}
+			r.Policy.Fallback = lb.ToManager
+			plan := &export.Plan{Managers: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Services: []lb.ServiceReport{r}}
+			text := config(t, plan, "nginx")
+			if !bytes.Contains(text, []byte("server 192.0.2.11:80 weight=100 down")) {
+				t.Errorf("%s: the drained member lost its weight:\n%s", name, text)
+			}
+			if got := bytes.Contains(text, []byte("server 192.0.2.1:80;")); got != all {
+				t.Errorf("%s: the manager serves: %v, want %v:\n%s", name, got, all, text)
+			}
+		}
+	}
+}

@@ -54,6 +54,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 	default:
 		c.Notef("changed %s", policyNames(edited))
 		v.warnUnusedHTTPFlags(c, edited)
+		v.warnPersistence(c, edited)
 		b.warnIdle(c)
 	}
 	return nil

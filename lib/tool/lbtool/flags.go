@@ -14,6 +14,7 @@ import (
 	"iwx/lib/lb/health"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // policyFlags are the flags for the settings of a policy. Settings without a flag do not change.
@@ -119,6 +120,15 @@ func (f *policyFlags) warnUnusedHTTPFlags(c *cli.Context, policies []lb.Policy) 
 	})
 	if len(others) > 0 {
 		c.Warnf("%s: --check-path and --check-status have no effect because the check sends no HTTP request", policyNames(others))
+	}
+}
+
+// warnPersistence warns if the flags have combined the scheduler site with persistence, which overrides it.
+func (f *policyFlags) warnPersistence(c *cli.Context, policies []lb.Policy) {
+	both := lists.Filter(policies, func(p lb.Policy) bool { return p.Scheduler == lb.BySite && p.Persistence > 0 })
+	if len(both) > 0 && (f.Scheduler != "" || f.Persistence != nil) {
+		c.Warnf("%s: persistence overrides scheduler site, so a client gets the same server for every site", policyNames(both))
+		c.Hint("if sessions are shared, repeat the command with --persistence 0; see SESSIONS in iwx-balancing(7)")
 	}
 }
 
