@@ -152,7 +152,7 @@ func TestServersAreRead(t *testing.T) {
 		"2 192.0.2.10:80 2 web2_192.0.2.12:80 192.0.2.12 0 5 0 1\n" +
 		"3 stats 1 other 192.0.2.13 2 0 1 1\n"
 	for text, want := range map[string][]realServer{
-		states:                                 {{key: key, addr: web1, name: "web1_192.0.2.11:80", weight: 100}, {key: key, addr: web2, name: "web2_192.0.2.12:80", maint: true}},
+		states:                                 {{key: key, addr: web1, name: "web1_192.0.2.11:80", id: 1, weight: 100}, {key: key, addr: web2, name: "web2_192.0.2.12:80", id: 2, maint: true}},
 		"1\n# be_id be_name srv_id srv_name\n": nil,
 	} {
 		if got, err := parseStates(text); err != nil || !slices.Equal(got, want) {
