@@ -398,9 +398,8 @@ func (c *Cache) start(ctx context.Context, uid uint32) error {
 		}
 	}
 
-	// The rest is for what Varnish does not count: its threads, fragmentation, and managing each page and marker.
-	v, err := startVarnish(ctx, as, c.Output, "-n", work, "-a", c.CacheSocket(), "-a", "admin="+c.adminSocket(),
-		"-s", fmt.Sprint("pages=malloc,", c.Memory/3), "-s", fmt.Sprint("Transient=malloc,", c.Memory/64))
+	args := append(storages(c.Memory), "-n", work, "-a", c.CacheSocket(), "-a", "admin="+c.adminSocket())
+	v, err := startVarnish(ctx, as, c.Output, args...)
 	if err != nil {
 		return err
 	}

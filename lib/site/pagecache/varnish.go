@@ -77,6 +77,12 @@ func parameters() (args []string) {
 	return args
 }
 
+// storages returns the options for the storages that the configuration names, given the cache's memory. The rest of that
+// is for what Varnish does not count: its threads, fragmentation, and managing each page and marker.
+func storages(memory int64) []string {
+	return []string{"-s", fmt.Sprint("pages=malloc,", memory/3), "-s", fmt.Sprint("Transient=malloc,", memory/64)}
+}
+
 // Check fails unless the installed Varnish can compile the cache's configuration.
 func Check(ctx context.Context) error {
 	dir, err := os.MkdirTemp("/var/tmp", "iwx-cache-")
@@ -89,7 +95,8 @@ func Check(ctx context.Context) error {
 	if err := errors.Join(writeVCL(&vcl, config{Rules: []rules{rulesOf("0", site.CacheRules{})}}), os.WriteFile(file, []byte(vcl.String()), 0o600)); err != nil {
 		return err
 	}
-	out, err := command.Messages(command.Clean(ctx, "varnishd", append(parameters(), "-j", "none", "-C", "-n", dir, "-f", file)...))
+	args := append(parameters(), storages(128<<20)...)
+	out, err := command.Messages(command.Clean(ctx, "varnishd", append(args, "-j", "none", "-C", "-n", dir, "-f", file)...))
 	if err != nil {
 		lines := strings.Split(strings.TrimSpace(out), "\n") // The reason follows the generated code.
 		return fmt.Errorf("varnishd: %w: %s", err, strings.Join(lines[max(0, len(lines)-6):], "\n"))
