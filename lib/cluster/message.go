@@ -116,12 +116,13 @@ type RebootStatus struct {
 
 // MirrorStatus describes the standby's mirror of the shares.
 type MirrorStatus struct {
-	LastFullCopy int64  `json:"whole"`              // up to when it has every known change; 0 before the first copy
-	Since        int64  `json:"since"`              // since when this node has made the mirror, or tried to
-	Interval     int64  `json:"interval_ms"`        // from the beginning of a run to that of the next
-	Error        string `json:"error,omitempty"`    // of the last run, one line
-	Received     int64  `json:"received,omitempty"` // bytes, while the first copy runs
-	Missed       string `json:"missed,omitempty"`   // what only a scan has found, one line
+	LastFullCopy int64  `json:"whole"`                // up to when it has every known change; 0 before the first copy
+	Since        int64  `json:"since"`                // since when this node has made the mirror, or tried to
+	Interval     int64  `json:"interval_ms"`          // from the beginning of a run to that of the next
+	Error        string `json:"error,omitempty"`      // of the last run, one line
+	Received     int64  `json:"received,omitempty"`   // bytes, while the first copy runs
+	Missed       string `json:"missed,omitempty"`     // what only a scan has found, one line
+	Continuous   bool   `json:"continuous,omitempty"` // it copies changes as they happen
 
 	Replica *ReplicaStatus `json:"replica,omitempty"` // nil unless the databases of the sites are on the manager
 
@@ -482,8 +483,9 @@ type MirrorRequest struct {
 	Full      bool   `json:"full,omitempty"`  // the mirror of this share has files already
 	Proof     []byte `json:"proof"`           // signature by Prove
 
-	Switch bool `json:"-"` // by its path: the standby takes over, see package standby
-	Feed   bool `json:"-"` // by its path: it wants new mail, see package mailcopy
+	Switch  bool `json:"-"` // by its path: the standby takes over, see package standby
+	Feed    bool `json:"-"` // by its path: it wants new mail, see package mailcopy
+	Express bool `json:"-"` // by its URL: a second connection, beside a long transfer
 }
 
 // Path returns the path of the request.

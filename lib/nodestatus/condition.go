@@ -141,6 +141,13 @@ func Standby(m *cluster.MirrorStatus, now time.Time) (list []condition.Condition
 	return list
 }
 
+const mirrorBehind = "behind"
+
+// MirrorIsBehind reports whether c is about a mirror that lags more than usual, but not enough to prevent a failover.
+func MirrorIsBehind(c condition.Condition) bool {
+	return c.Kind == condition.KindMirror && c.State == mirrorBehind
+}
+
 // mirrorCondition returns the condition of the standby's mirror of the shares. It is a warning if the
 // mirror is too old. m.LastFullCopy is the time of the last complete copy, 0 before the first.
 func mirrorCondition(m *cluster.MirrorStatus, now time.Time) condition.Condition {
@@ -153,7 +160,14 @@ func mirrorCondition(m *cluster.MirrorStatus, now time.Time) condition.Condition
 		}
 	}
 	if !m.IsOld(now) {
-		if m.Missed != "" {
+		usual := time.Minute
+		if !m.Continuous {
+			usual += time.Duration(m.Interval) * time.Millisecond
+		}
+		if lag := wait.Since(c.Since, now); m.LastFullCopy != 0 && lag > usual {
+			c.State, c.Advice = mirrorBehind, true
+			c.Detail = "files changed in the last " + human.Age(lag) + " may be missing on the standby"
+		} else if m.Missed != "" {
 			c.Advice, c.Detail = true, m.Missed
 		}
 		return c

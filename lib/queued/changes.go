@@ -76,10 +76,13 @@ func (m *managerDaemon) serveChanges(q standby.Query) (*os.File, error) {
 		return nil, cluster.Refuse(cluster.RefusedMalformed, "", "the manager does not watch %.120q", q.Share)
 	}
 	var batch *changes.Batch
-	if !q.All {
-		if batch = j.Take(q.Cursor, false, m.ctx.Now()); batch == nil {
-			return nil, nil
-		}
+	if q.Preview {
+		batch = j.Preview()
+	} else if !q.All {
+		batch = j.Take(q.Cursor, false, m.ctx.Now())
+	}
+	if batch == nil && !q.All {
+		return nil, nil
 	}
 	return m.converse("the list of changes", func(conn *os.File) error {
 		if stop := m.beforeMailCopy.Load(); stop != nil && q.All && q.Share == mailserver.Mailboxes {

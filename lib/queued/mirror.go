@@ -175,7 +175,10 @@ func (n *nodeDaemon) copier(recipient string) *standby.Mirror {
 	open := func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
 		return n.withProgress(n.client.Mirror(ctx, recipient, share, full))
 	}
-	return &standby.Mirror{Priority: standby.Background, Now: n.ctx.Now, Log: n.log, Open: open, Follows: true}
+	express := func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+		return n.client.Express(ctx, recipient, share, full)
+	}
+	return &standby.Mirror{Priority: standby.Background, Now: n.ctx.Now, Log: n.log, Open: open, OpenExpress: express, Follows: true}
 }
 
 // copyChanges calls standby.Mirror.Follow, and updates the node's status.
@@ -252,7 +255,7 @@ func describeMirror(status *cluster.MirrorStatus, spec *standby.Spec) standby.St
 	if err == nil && !state.LastFullCopy.IsZero() {
 		status.LastFullCopy = state.AsOf().UnixMilli()
 	}
-	status.Interval, status.Missed = state.Interval(spec.Interval).Milliseconds(), ""
+	status.Interval, status.Continuous, status.Missed = state.Interval(spec.Interval).Milliseconds(), state.Continuous(), ""
 	for _, share := range spec.Shares {
 		status.Missed = cmp.Or(status.Missed, state.Shares[share].Missed)
 	}

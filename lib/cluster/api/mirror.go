@@ -38,7 +38,11 @@ func (s *Server) mirror(w http.ResponseWriter, r *http.Request, node string) {
 	defer program.Close()
 	a.file.Close() // program is a duplicate
 	// The connection lasts long, so it does not count towards the node's limit.
-	r.Context().Value(peerKey{}).(*rawConn).Move(sockets.Group{Name: r.URL.Path + " of " + node, Limit: 1})
+	group := sockets.Group{Name: r.URL.Path + " of " + node, Limit: 1}
+	if r.URL.RequestURI() == pathExpress {
+		group.Name = pathExpress + " of " + node
+	}
+	r.Context().Value(peerKey{}).(*rawConn).Move(group)
 	conn, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		panic(http.ErrAbortHandler)
@@ -66,6 +70,13 @@ func (c *Client) Mirror(ctx context.Context, recipient, share string, full bool)
 	return c.upgrade(ctx, &cluster.MirrorRequest{Recipient: recipient, Share: share, Full: full})
 }
 
+const pathExpress = cluster.PathMirror + "?express"
+
+// Express is like Mirror, but its connection does not replace that one.
+func (c *Client) Express(ctx context.Context, recipient, share string, full bool) (io.ReadWriteCloser, error) {
+	return c.upgrade(ctx, &cluster.MirrorRequest{Recipient: recipient, Share: share, Full: full, Express: true})
+}
+
 // Switch asks the manager to let this standby take over. The connection is for standby.Ask.
 func (c *Client) Switch(ctx context.Context, recipient string) (io.ReadWriteCloser, error) {
 	return c.upgrade(ctx, &cluster.MirrorRequest{Recipient: recipient, Switch: true})
@@ -84,6 +95,9 @@ func (c *Client) upgrade(ctx context.Context, req *cluster.MirrorRequest) (io.Re
 	var err error
 	if req.Proof, err = c.signRequest(ctx, req.Path(), req.Text()); err != nil {
 		return nil, err
+	}
+	if req.Express {
+		return c.connect(ctx, pathExpress, req)
 	}
 	return c.connect(ctx, req.Path(), req)
 }

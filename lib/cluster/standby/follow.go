@@ -25,12 +25,19 @@ import (
 type Query struct {
 	Share, Cursor string
 	All           bool // see changes.Journal.Take
+	Preview       bool // see changes.Journal.Preview
 }
 
-const queryFormat = "changes %q %q %t"
+const (
+	queryFormat   = "changes %q %q %t"
+	previewFormat = "preview %q"
+)
 
 // ParseQuery returns the query that a request has in place of a share, if any.
 func ParseQuery(text string) (q Query, ok bool) {
+	if _, err := fmt.Sscanf(text, previewFormat, &q.Share); err == nil {
+		return Query{Share: q.Share, Preview: true}, true
+	}
 	_, err := fmt.Sscanf(text, queryFormat, &q.Share, &q.Cursor, &q.All)
 	return q, err == nil
 }
@@ -50,7 +57,11 @@ func (m *Mirror) ask(ctx context.Context, q Query) (*changes.Batch, error) {
 	if !m.Follows {
 		return &changes.Batch{Gap: true}, nil
 	}
-	conn, err := m.Open(ctx, fmt.Sprintf(queryFormat, q.Share, q.Cursor, q.All), false)
+	text := fmt.Sprintf(queryFormat, q.Share, q.Cursor, q.All)
+	if q.Preview {
+		text = fmt.Sprintf(previewFormat, q.Share)
+	}
+	conn, err := m.Open(ctx, text, false)
 	if cluster.ReasonOf(err) == cluster.RefusedMalformed { // It is older, or cannot watch this share.
 		return &changes.Batch{Gap: true}, nil
 	}
@@ -72,6 +83,7 @@ func (m *Mirror) Follow(ctx context.Context, spec *Spec) (scan bool, err error) 
 	if err != nil || state.LastFullCopy.IsZero() || !state.Ended.IsZero() || len(spec.Shares) == 0 {
 		return false, err
 	}
+	m.express = m.newExpress(spec, state)
 	began, behind, complete, changed := m.Now(), time.Duration(0), true, false
 	for _, share := range spec.Shares {
 		at := state.Shares[share]
@@ -79,7 +91,7 @@ func (m *Mirror) Follow(ctx context.Context, spec *Spec) (scan bool, err error) 
 			complete = false
 			continue
 		}
-		batch, failed := m.ask(ctx, Query{share, at.Cursor, false})
+		batch, failed := m.ask(ctx, Query{Share: share, Cursor: at.Cursor})
 		if failed == nil {
 			batch = cmp.Or(batch, &changes.Batch{Cursor: at.Cursor})
 			failed = m.apply(ctx, share, Files(spec.Directory, share), &at, batch, false)
@@ -148,7 +160,7 @@ func (m *Mirror) unreported(ctx context.Context, scan *transfer, cursor string) 
 	if scan.copied == nil {
 		return "", nil
 	}
-	later, err := m.ask(ctx, Query{scan.share, cursor, true})
+	later, err := m.ask(ctx, Query{Share: scan.share, Cursor: cursor, All: true})
 	if err != nil || later.Gap {
 		return "", err
 	}

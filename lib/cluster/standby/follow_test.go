@@ -58,7 +58,12 @@ func newWatched(t testing.TB, fill func(dir string)) *watched {
 		if !isQuery {
 			return serve(ctx, share, full)
 		}
-		batch := w.journal.Take(q.Cursor, q.All, w.Now())
+		var batch *changes.Batch
+		if q.Preview {
+			batch = w.journal.Preview()
+		} else {
+			batch = w.journal.Take(q.Cursor, q.All, w.Now())
+		}
 		if batch == nil {
 			return nil, nil
 		}

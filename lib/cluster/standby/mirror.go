@@ -55,6 +55,10 @@ type Mirror struct {
 	Follows   bool          // Open also takes a Query; otherwise, every run scans the shares
 	Scan      bool          // Run scans them in any case
 	ScanLimit time.Duration // unless 0, Run fails instead of repeating a scan that took longer
+
+	// OpenExpress is like Open, but leaves that connection open. If it is nil, small changes wait for long transfers.
+	OpenExpress func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error)
+	express     *express
 }
 
 // Run brings every share of spec up to date, and saves and returns the state of the mirror. It scans a share unless the
@@ -75,6 +79,7 @@ func (m *Mirror) Run(ctx context.Context, spec *Spec) (State, error) {
 	if err := state.Write(spec.Directory); err != nil {
 		return state, err
 	}
+	m.express = m.newExpress(spec, state)
 	var failed []error
 	shares, oldest, scanned := map[string]Position{}, state.Began, false
 	for _, share := range spec.Shares { // go on after a share that fails
@@ -113,7 +118,7 @@ func (m *Mirror) update(ctx context.Context, directory, share string, at *Positi
 		*at = Position{}
 		job.options = []string{"--backup", "--backup-dir=" + filepath.Join(directory, "replaced", state.Began.UTC().Format("20060102T150405Z"), share)}
 	}
-	batch, err := m.ask(ctx, Query{share, at.Cursor, true})
+	batch, err := m.ask(ctx, Query{Share: share, Cursor: at.Cursor, All: true})
 	if err != nil {
 		return err
 	}

@@ -26,6 +26,7 @@ import (
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/sockets"
+	"iwx/lib/sys/wait"
 )
 
 // idleSeconds is how long rsync waits for the other side, in seconds. It sends something more often, also
@@ -38,13 +39,18 @@ const bridge = `sh -c 'exec 4<&0; cat <&4 >&3 & cat <&3; kill $!'`
 
 // Exit codes of rsync.
 const (
-	partial  = 23 // some files were not copied
-	vanished = 24 // files were deleted while it ran
+	socketError = 10
+	streamError = 12
+	partial     = 23 // some files were not copied
+	vanished    = 24 // files were deleted while it ran
 )
 
 // errSkipped means that rsync has copied everything except paths that are longer than the kernel allows, or that have
 // disappeared since they were listed.
 var errSkipped = errors.New("some paths were skipped")
+
+// errCutOff means that the manager has ended a long transfer, as it does to let go of a deleted file.
+var errCutOff = errors.New("the transfer was cut off")
 
 // transfer is a copy of one of the manager's shares to a directory.
 type transfer struct {
@@ -61,16 +67,21 @@ const (
 
 // copy makes a transfer. The caller syncs the file system: rsync leaves the files in memory, where a power cut would
 // empty them. Any customer can create a path that rsync cannot copy. rsync then skips its deletions, so copy runs it
-// again to ignore that error.
+// again to ignore that error. It also resumes a transfer that was cut off.
 func (m *Mirror) copy(ctx context.Context, t *transfer) error {
-	err := m.rsync(ctx, t, t.options)
-	if errors.Is(err, errSkipped) {
-		err = m.rsync(ctx, t, append(slices.Clone(t.options), "--ignore-errors"))
+	const resumes = 3
+	for options, cuts := t.options, 0; ; {
+		switch err := m.rsync(ctx, t, options); {
+		case errors.Is(err, errCutOff) && cuts < resumes:
+			cuts++
+		case !errors.Is(err, errSkipped):
+			return err
+		case slices.Contains(options, "--ignore-errors"):
+			return nil // the snapshots report these paths
+		default:
+			options = append(slices.Clone(options), "--ignore-errors")
+		}
 	}
-	if errors.Is(err, errSkipped) {
-		return nil // the snapshots report these paths
-	}
-	return err
 }
 
 // rsync runs rsync(1) once. It talks to the manager through the connection from m.Open, and compares times to the
@@ -97,7 +108,7 @@ func (m *Mirror) rsync(ctx context.Context, t *transfer, options []string) error
 	}
 	defer own.Close()
 	defer other.Close()
-	args := append(options, "-aHAXS", "--numeric-ids", "--modify-window=-1", "--delete", "--stderr=client", "--blocking-io", fmt.Sprintf("--timeout=%d", idleSeconds), "-e", bridge)
+	args := append([]string{"-aHAXS", "--numeric-ids", "--modify-window=-1", "--delete", "--stderr=client", "--blocking-io", fmt.Sprintf("--timeout=%d", idleSeconds), "-e", bridge}, options...)
 	if t.paths != nil {
 		args = append(args, "--files-from=-", "--from0", "--ignore-missing-args")
 	}
@@ -119,7 +130,9 @@ func (m *Mirror) rsync(ctx context.Context, t *transfer, options []string) error
 	// Copy between the other end and the manager until rsync exits.
 	joined := make(chan error, 1)
 	go func() { joined <- panics.Catch(func() error { sockets.Join(own, manager); return nil }) }()
-	err = cmd.Wait()
+	exited, took := make(chan error, 1), wait.Stopwatch()
+	go func() { exited <- panics.Catch(cmd.Wait) }()
+	err = m.express.overtake(ctx, cmd.Process.Pid, exited)
 	own.Close()
 	<-joined
 	if err != nil && cmd.ProcessState.ExitCode() != vanished {
@@ -128,6 +141,9 @@ func (m *Mirror) rsync(ctx context.Context, t *transfer, options []string) error
 		}
 		if cmd.ProcessState.ExitCode() == partial && verdict.skipped && !verdict.other {
 			return errSkipped
+		}
+		if code := cmd.ProcessState.ExitCode(); (code == socketError || code == streamError) && took() > deletedCheck {
+			err = errCutOff
 		}
 		return fmt.Errorf("rsync: %w: %s", err, &verdict.last)
 	}
@@ -165,7 +181,7 @@ func (c *complaints) Write(p []byte) (int, error) {
 		switch {
 		case c.paths != nil && disappeared().MatchString(line), begins("filename overflows max-path"), strings.HasSuffix(line, "File name too long (36)"):
 			c.skipped = true
-		case !slices.ContainsFunc([]string{"file has vanished", "directory has vanished", "IO error encountered", "rsync error: some files", "rsync warning: some files"}, begins):
+		case !slices.ContainsFunc([]string{"file has vanished", "directory has vanished", "skipping non-regular", "IO error encountered", "rsync error: some files", "rsync warning: some files"}, begins):
 			c.other = true
 		}
 	}
@@ -219,7 +235,8 @@ func checkMarker(share string, full bool) error {
 
 // Serve starts an rsync(1) daemon on the manager, which can only read share, and returns the connection to
 // it. rsync ends with the connection. Serve writes rsyncd.conf to dir. full says that the standby's mirror
-// has files; then Serve fails if they came from a different share, see checkMarker.
+// has files; then Serve fails if they came from a different share, see checkMarker. If a large file is deleted
+// while rsync reads it, Serve ends the transfer, so that the space is freed.
 func Serve(ctx context.Context, dir, share string, full bool, priority Priority, log *slog.Logger) (*os.File, error) {
 	if err := checkMarker(share, full); err != nil {
 		return nil, err
@@ -251,7 +268,17 @@ func Serve(ctx context.Context, dir, share string, full bool, priority Priority,
 		own.Close()
 		return nil, err
 	}
+	ctx, ended := context.WithCancel(ctx)
+	go panics.Try(log, "the check for deleted files", func() error {
+		if path := awaitDeleted(ctx, cmd.Process.Pid, share); path != "" {
+			log.Info("stopped copying a deleted file to the standby", "file", path)
+			ended()
+			return cmd.Process.Kill()
+		}
+		return nil
+	})
 	go func() {
+		defer ended()
 		if err := panics.Catch(cmd.Wait); err != nil && ctx.Err() == nil && cmd.ProcessState.ExitCode() != vanished {
 			log.Warn("rsync for the standby failed", "share", share, "error", err, "output", output.String())
 		}

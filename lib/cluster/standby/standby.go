@@ -9,7 +9,8 @@
 // port of rsync. The standby proves who it is, see cluster.MirrorRequest.
 //
 // Mirror.Follow copies the paths that package changes lists, every few seconds. Mirror.Run does so at standby.interval,
-// and scans a share after a gap in that list, if there is no list, and now and then as a backstop.
+// and scans a share after a gap in that list, if there is no list, and now and then as a backstop. During a long
+// transfer of either, small changes take the express lane.
 package standby
 
 import (
@@ -137,6 +138,16 @@ func (s State) Interval(pause time.Duration) time.Duration {
 		return pause
 	}
 	return s.Took + pause
+}
+
+// Continuous reports whether changes are copied as they happen, and not only at the interval.
+func (s State) Continuous() bool {
+	for _, at := range s.Shares {
+		if at.Cursor == "" {
+			return false
+		}
+	}
+	return len(s.Shares) > 0
 }
 
 // AsOf returns the time up to which the mirror has every known change on disk. It is zero before the first copy.

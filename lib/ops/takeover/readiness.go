@@ -72,6 +72,7 @@ func ownCopies(ctx context.Context, server *local.Server) (string, []condition.C
 	now := server.Now()
 	status := &cluster.MirrorStatus{
 		LastFullCopy: max(0, mirror.AsOf().UnixMilli()), Interval: mirror.Interval(spec.Interval).Milliseconds(), Lacks: mirror.Lacks,
+		Continuous: mirror.Continuous(),
 	}
 	if mirror.Databases {
 		status.Replica = &cluster.ReplicaStatus{Current: max(0, mirror.Replica.UnixMilli())}

@@ -1,11 +1,13 @@
 package standbytool
 
 import (
+	"slices"
 	"strings"
 
 	"iwx/lib/cli"
 	"iwx/lib/condition"
 	"iwx/lib/local"
+	"iwx/lib/nodestatus"
 	"iwx/lib/ops/takeover"
 )
 
@@ -27,6 +29,8 @@ func (v *statusVerb) Run(c *cli.Context) error {
 		c.Printf("the cluster has no standby\n")
 	case len(condition.NeedingAttention(list)) > 0:
 		c.Printf("standby %s: needs attention\n", name)
+	case slices.ContainsFunc(list, nodestatus.MirrorIsBehind):
+		c.Printf("standby %s: the mirror is behind, so a failover may miss recent files\n", name)
 	case condition.StateOf(list, condition.KindFailover) == nil:
 		c.Printf("standby %s: ready to be promoted; automatic failover is off\n", name)
 	default:

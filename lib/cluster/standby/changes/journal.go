@@ -73,6 +73,16 @@ func (n *noted) add(name string, e extent) {
 	}
 }
 
+func (n *noted) merge(other *noted) {
+	for h, e := range other.written {
+		n.written[h] = max(n.written[h], e)
+	}
+	for name, e := range other.names {
+		n.add(name, e)
+	}
+	n.gap = n.gap || other.gap
+}
+
 // Journal collects the changes of one share. Its owner calls Drain several times a second.
 type Journal struct {
 	root     string
@@ -86,13 +96,15 @@ type Journal struct {
 
 	taking          sync.Mutex
 	sent            *noted // between the two cursors
+	previewed       *noted // since the last batch
+	previewSent     bool   // the next preview repeats that batch
 	confirmed, next string
 	resting         map[uint64]rest // of large files, by inode
 }
 
 // Watch begins a journal. exported says that the share is served by NFS. It needs root and Linux 5.14.
 func Watch(share string, exported bool) (j *Journal, err error) {
-	j = &Journal{exported: exported, buffer: make([]byte, 64<<10), pending: newNoted(), sent: newNoted(),
+	j = &Journal{exported: exported, buffer: make([]byte, 64<<10), pending: newNoted(), sent: newNoted(), previewed: newNoted(),
 		confirmed: rand.Text(), next: rand.Text(), resting: map[uint64]rest{}}
 	if j.root, err = filepath.EvalSymlinks(share); err != nil {
 		return nil, err
@@ -257,22 +269,14 @@ func parse(data []byte) (e event, rest []byte) {
 func (j *Journal) Take(cursor string, all bool, now time.Time) *Batch {
 	j.taking.Lock()
 	defer j.taking.Unlock()
-	j.Drain()
-	j.draining.Lock()
-	set := j.pending
-	j.pending = newNoted()
-	j.draining.Unlock()
+	set := j.takePending()
+	set.merge(j.previewed)
+	j.previewed = newNoted()
 	switch cursor {
 	case j.next:
 	case j.confirmed: // The last batch was not copied.
-		for name, e := range j.sent.names {
-			set.add(name, e)
-		}
-		for h, e := range j.sent.written {
-			set.written[h] = max(set.written[h], e)
-		}
+		set.merge(j.sent)
 		clear(j.resting)
-		set.gap = set.gap || j.sent.gap
 	default:
 		set = &noted{gap: true}
 	}
@@ -284,10 +288,37 @@ func (j *Journal) Take(cursor string, all bool, now time.Time) *Batch {
 		j.pending.add(name, content)
 	}
 	j.sent, j.confirmed, j.next = set, cursor, cursor
+	const many = 1000 // Copying a batch of so many small files twice would only delay them.
+	j.previewSent = len(j.resting) > 0 || len(batch.Copy) < many
 	if !all && !batch.Gap && later == nil && batch.Empty() {
 		return nil
 	}
 	j.next = rand.Text()
 	batch.Cursor = j.next
 	return batch
+}
+
+// Preview returns the changes since the last preview, or nil if there are none. The next Take lists them again. The
+// first preview after a batch includes that batch, whose small files may be waiting for a large one.
+func (j *Journal) Preview() *Batch {
+	j.taking.Lock()
+	defer j.taking.Unlock()
+	set := j.takePending()
+	j.previewed.merge(set)
+	if j.previewSent {
+		set.merge(j.sent)
+		j.previewSent = false
+	}
+	if batch, _ := list(j.root, set, map[uint64]rest{}, time.Time{}); !batch.Empty() {
+		return batch
+	}
+	return nil
+}
+
+func (j *Journal) takePending() (set *noted) {
+	j.Drain()
+	j.draining.Lock()
+	defer j.draining.Unlock()
+	set, j.pending = j.pending, newNoted()
+	return set
 }
