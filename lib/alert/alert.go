@@ -141,14 +141,17 @@ func (s Silence) Condition() condition.Condition {
 // A problem that comes and goes is told as such, and then no more until it stays as it is.
 const (
 	steady   = 30 * time.Minute
-	flaps    = 6 // changes: it came three times, and went
+	persists = 5 * time.Minute // A failure that lasts this long is announced even so.
+	flaps    = 6               // changes: it came three times, and went
 	flapping = "on and off"
 )
 
 // present returns what a message would say now: the verdict, flapping, or "" if the problem is over.
 func (t *Told) present(now time.Time) string {
-	switch {
-	case t.Changes >= flaps && wait.Since(t.Changed, now) < steady:
+	switch age := wait.Since(t.Changed, now); {
+	case t.Lasts && age >= persists:
+		return t.Verdict
+	case t.Changes >= flaps && age < steady:
 		return flapping
 	case t.Lasts:
 		return t.Verdict
@@ -210,7 +213,7 @@ func Next(told map[string]Told, problems []Problem, rule Rule, now time.Time) (n
 		// Note if the problem has begun, ended, or has another verdict. Count changes in short succession, to
 		// detect flapping.
 		if lasts := p != nil; lasts != t.Lasts || lasts && p.Verdict != t.Verdict {
-			if rule.Each || wait.Since(t.Changed, now) >= steady {
+			if age := wait.Since(t.Changed, now); rule.Each || age >= steady || t.Lasts && age >= persists {
 				t.Changes = 0
 			}
 			t.Lasts, t.Changed = lasts, now

@@ -131,9 +131,11 @@ func TestNext(t *testing.T) {
 			{0, slices.Concat(down("drained"), halted), ""}, {time.Minute, slices.Concat(down("drained"), halted), "web1: halted"},
 			{16 * time.Minute, slices.Concat(down("drained"), halted), "drained: unreachable"},
 		},
-		"on and off": append(flap, step{10 * time.Minute, nil, ""}, step{45 * time.Minute, nil, "over: web1: halted"}, step{46 * time.Minute, nil, ""}),
-		"it stays after on and off": append(slices.Clone(flap), step{10 * time.Minute, halted, ""}, step{45 * time.Minute, halted, "web1: halted"},
+		"on and off": append(flap, step{3 * time.Minute, nil, ""}, step{10 * time.Minute, nil, ""}, step{45 * time.Minute, nil, "over: web1: halted"}, step{46 * time.Minute, nil, ""}),
+		"it stays after on and off": append(slices.Clone(flap), step{7 * time.Minute, halted, ""}, step{8 * time.Minute, halted, "web1: halted"},
 			step{46 * time.Minute, nil, ""}, step{47 * time.Minute, nil, "over: web1: halted"}),
+		"it fails for good after a pause": append(slices.Clone(flap), step{3 * time.Minute, nil, ""}, step{13 * time.Minute, halted, ""},
+			step{18 * time.Minute, halted, "web1: halted"}, step{20 * time.Minute, nil, ""}, step{21 * time.Minute, nil, "over: web1: halted"}),
 		"the clock is set back": {
 			{day, halted, ""}, {day + time.Minute, halted, "web1: halted"}, {0, halted, "still: web1: halted"}, {time.Minute, halted, ""}, {time.Hour, nil, ""}, {2 * time.Hour, nil, "over: web1: halted"},
 		},
