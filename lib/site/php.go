@@ -127,6 +127,7 @@ func PHPForm(name string) string {
 		"error_reporting": joined(`(` + level + `|~?\( *` + joined(level) + ` *\))`),
 		"max_input_time":  `-1|[0-9]{1,9}`, "output_buffering": phpFlag + `|[0-9]{1,9}`, "apc.shm_size": `[1-9][0-9]{0,3}M|[1-9]G`,
 		"apc.enable_cli": phpFlag, "opcache.enable_cli": phpFlag, "expose_php": phpFlag, "file_uploads": phpFlag,
+		"default_charset": `[\w-]+`,
 	}[name], basicPHP()[name])
 }
 
@@ -195,10 +196,15 @@ func PHPSetting(text string) string {
 		return text
 	}
 	value = strings.TrimSpace(value)
-	if inner, quoted := strings.CutPrefix(value, `"`); quoted && strings.HasSuffix(inner, `"`) {
-		value = strings.TrimSuffix(inner, `"`)
+	if last := len(value) - 1; last > 0 && value[0] == value[last] && strings.Contains(`"'`, value[:1]) {
+		value = value[1:last]
 	}
-	if name = strings.TrimSpace(name); PHPForm(name) == phpFlag {
+	switch name = strings.TrimSpace(name); {
+	case PHPForm(name) != "" && hasForm(value, `[0-9]+[kmg]`):
+		value = strings.ToUpper(value)
+	case name == "disable_functions":
+		value = cmp.Or(strings.Join(strings.Fields(strings.ReplaceAll(value, ",", " ")), ","), value)
+	case PHPForm(name) == phpFlag:
 		value = cmp.Or(map[string]string{"0": "off", "false": "off", "no": "off", "1": "on", "true": "on", "yes": "on"}[strings.ToLower(value)], value)
 	}
 	return name + "=" + value

@@ -21,6 +21,7 @@ func TestSetPHP(t *testing.T) {
 		{[]string{"date.timezone=Europe/Berlin", "disable_functions=exec,mail"}, []string{"date.timezone=Europe/Berlin", "disable_functions=exec,mail", "post_max_size=8M"}},
 		{[]string{"memory_limit = 512M", `default_charset = "UTF-8"`}, []string{"date.timezone=Europe/Berlin", "default_charset=UTF-8", "disable_functions=exec,mail", "memory_limit=512M", "post_max_size=8M"}},
 		{[]string{`memory_limit = ""`}, []string{"date.timezone=Europe/Berlin", "default_charset=UTF-8", "disable_functions=exec,mail", "post_max_size=8M"}},
+		{[]string{"date.timezone='UTC'", "default_charset=Shift_JIS", "disable_functions=exec, dl,", "post_max_size=8m"}, []string{"date.timezone=UTC", "default_charset=Shift_JIS", "disable_functions=exec,dl", "post_max_size=8M"}},
 		{[]string{"open_basedir=/"}, nil},
 		{[]string{"open_basedir="}, nil},
 		{[]string{"extension=/srv/x.so"}, nil},

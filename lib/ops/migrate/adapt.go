@@ -91,6 +91,11 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 			r.result.Notes = append(r.result.Notes, "a copy's workers start out stopped: iwx-site program start "+s.Domain+" "+p.Name)
 		}
 	}
+	for i, setting := range s.PHPSettings { // Browsers would reject the copy's cookie, or send it to the original.
+		if name, _, _ := strings.Cut(setting, "="); name == "session.cookie_domain" && !r.moving {
+			s.PHPSettings[i], changed = name+"="+s.Domain, append(changed, name)
+		}
+	}
 	if s.Proxy != "" && !r.moving {
 		reasons = append(reasons, "it forwards requests to the original's application at "+s.Proxy)
 	}

@@ -23,6 +23,10 @@ func iniValue(name, value string) string {
 	if site.PHPForm(name) != "" || boolean().MatchString(value) {
 		return value
 	}
+	// In php.ini, this word stands for no file or handler. Other settings mean it literally, as in SameSite=None.
+	if strings.EqualFold(value, "none") && (strings.HasSuffix(name, "_file") || strings.HasSuffix(name, "_handler")) {
+		return `""`
+	}
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, `$`, `\$`).Replace(value) + `"`
 }
 
