@@ -98,14 +98,19 @@ sub limit_logins {
 # Sets X-Iwx-Challenge for a GET request, unless it may pass the shield.
 sub challenge {
 	if (var.get("credential") || req.http.Cookie ~ "(^|; *){{.ShieldCookie}}=" ||
-	    req.url ~ "(?i)[?&](?:api|access|auth|oauth|consumer|client|licen[cs]e|ws)?[-_]?(?:key|token|secret|signature)=[^&]" ||
+	    req.url ~ "(?i)[?&](?:(?:api|app|access|auth|oauth|consumer|client|cron|licen[cs]e|ws)?[-_]?key|[\w.-]*(?:token|secret|signature)(?:_auth|_key)?)=[^&]" ||
 	    std.ip(regsub(req.http.X-Iwx-Client, "^.* ", ""), client.ip, false) ~ trusted) {
 		return;
 	}
 	# A page's own files and requests cannot run the script, and the page may have come from the cache.
-	if (req.url ~ "(?i)^[^?]*\.(?:jpe?g|png|gif|webp|avif|svg|ico|css|m?js|wasm|woff2?|[ot]tf|mp[34]|webm|pdf|txt)(?:\?|$)" ||
+	if (req.url ~ "(?i)^[^?]*\.(?:jpe?g|png|gif|webp|avif|svg|ico|css|m?js|wasm|woff2?|[ot]tf|mp[34]|webm|pdf|txt|webmanifest)(?:\?|$)" ||
 	    req.http.Sec-Fetch-Site == "same-origin" && req.http.Sec-Fetch-Dest != "document" ||
 	    req.http.Origin && req.http.Sec-Fetch-Mode == "cors" || req.http.X-Requested-With == "XMLHttpRequest") {
+		return;
+	}
+	# Git, feed readers and the clients of RFC 8615 run no scripts either, and follow no links.
+	if (req.url ~ "^/\.well-known/" || req.http.User-Agent ~ "^(?i:j?git)/" ||
+	    req.http.Accept ~ "^(?:(?!html).)*application/(?:rss|atom)\+xml") {
 		return;
 	}
 	set req.http.X-Iwx-Challenge = "1";
