@@ -145,7 +145,7 @@ func (s *Server) readTested() (t tested) {
 
 // containedDirectives are the directives, in lower case, that define nothing for other virtual hosts, and for which
 // Apache's test needs no file. A missing DocumentRoot is only a warning.
-const containedDirectives = `<virtualhost <directory <directorymatch <location <locationmatch <files <filesmatch <if <else> <ifmodule
+const containedDirectives = `<virtualhost <directory <directorymatch <location <locationmatch <files <filesmatch <if <elseif <else> <ifmodule
 	servername serveralias serveradmin documentroot directoryindex alias options allowoverride require errordocument
 	sethandler proxypass proxypassmatch proxytimeout limitrequestbody redirect redirectmatch rewriteengine rewritecond rewriterule header requestheader setenv`
 

@@ -73,10 +73,6 @@ func foreignPHP(s *site.Site, settings map[string]string) []condition.Condition 
 			switch line := strings.Join(words, " "); {
 			case strings.HasPrefix(strings.ToLower(words[0]), "php_"):
 				return []condition.Condition{siteWarning(s, "ignored", detail+": such settings belong in .user.ini there", "to set it for the site instead: iwx-site edit DOMAIN --php-set NAME=VALUE")}
-			case s.Htaccess == site.FullHtaccess && adoptedHandler().MatchString(line):
-				// The rule that corrects the handler follows the customer's rules, so it does not always run.
-				detail = fmt.Sprintf("SetHandler in %s makes Apache send the source of scripts that match a rewrite rule with [L]", filepath.Join(s.DocumentRoot(), name))
-				return []condition.Condition{siteWarning(s, "open", detail, "remove that line, or run: "+OfferOwn(s.Domain))}
 			case s.HasOwnApache() && foreignHandler().MatchString(line) && !adoptedHandler().MatchString(line):
 				return []condition.Condition{siteWarning(s, "ignored", detail+": it names the PHP of another host", "remove that line; to choose a version: iwx-site edit DOMAIN --php VERSION")}
 			}

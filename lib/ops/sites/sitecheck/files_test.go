@@ -11,7 +11,7 @@ func TestForeignHandlers(t *testing.T) {
 	for _, c := range []struct{ htaccess, handler, want string }{
 		{site.OwnHtaccess, "application/x-httpd-php", ""},
 		{site.OwnHtaccess, "application/x-lsphp74", "causes status 500"},
-		{site.FullHtaccess, "application/x-httpd-ea-php74", "send the source"},
+		{site.FullHtaccess, "application/x-httpd-ea-php74", ""},
 		{site.FullHtaccess, "proxy:unix:/run/php/www.sock|fcgi://localhost", ""},
 	} {
 		s := &site.Site{Settings: site.Settings{PHP: "8.2", Htaccess: c.htaccess}}
