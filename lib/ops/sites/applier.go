@@ -206,7 +206,17 @@ func (a *applier) lockOut(ctx context.Context, specs, sites []site.Spec) error {
 		formerUser := a.begun[spec.Domain].FormerUser
 		switch {
 		case active[spec.UID]:
-			if spec.Suspended && !spec.Deleted {
+			gone := spec.Suspended
+			if spec.Deleted { // After a rename, its jobs belong to the site with the new name.
+				withJobs, err := a.store.SitesWithJobs(ctx)
+				if err != nil {
+					return err
+				}
+				gone = !slices.ContainsFunc(mergeSpecs(specsOf(withJobs), specs), func(s site.Spec) bool {
+					return !s.Deleted && s.UID == spec.UID && s.CreatedAt.Equal(spec.CreatedAt)
+				})
+			}
+			if gone {
 				crontab.KillJobs(&spec.Site, unit.Processes(func(uid uint32) bool { return uid == spec.UID })[spec.UID])
 			}
 			continue
