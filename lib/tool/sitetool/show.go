@@ -157,7 +157,10 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 		names, _, _ := logs.AskAll(c, server, unit.RunningService, row.Domain, time.Second, func(string) string { return "" })
 		return slices.DeleteFunc(names, func(name string) bool { return name == "" })
 	})
-	table.Columns = append(table.Columns, cli.Column[state.SiteRow]{Name: "running_on", Value: func(state.SiteRow) any { return running() }})
+	table.Columns = append(table.Columns, cli.Column[state.SiteRow]{Name: "running_on", Value: func(state.SiteRow) any { return running() }},
+		cli.Column[state.SiteRow]{Name: "programs", OmitIfEmpty: true, Value: func(s state.SiteRow) any {
+			return lists.Map(s.Programs, func(p site.Program) string { return p.Name })
+		}})
 	if !v.Human() || v.Columns != nil {
 		afterEntry := slices.IndexFunc(table.Columns, func(c cli.Column[state.SiteRow]) bool { return c.Name == "entry" }) + 1 // its released position
 		table.Columns = slices.Insert(table.Columns, afterEntry, cli.Column[state.SiteRow]{Name: "nodes", Value: func(state.SiteRow) any { return list }})
