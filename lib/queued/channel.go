@@ -60,6 +60,7 @@ func (d *daemonBase) services() (services channel.Services, end func()) {
 			}
 			return d.Identity.Name
 		}),
+		unit.StartService: channel.Answering(unit.On(d.Root, nil).AwaitStart),
 		unit.CacheService: channel.Answering(d.askCache),
 		purgeService:      d.exchangePurges,
 		nfs.WriteService: channel.Answering(func(ctx context.Context, r nfs.WriteRequest) string {

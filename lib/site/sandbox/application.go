@@ -35,12 +35,12 @@ func (r *Relay) serveApplication(ctx context.Context) error {
 			release := sync.OnceFunc(func() { open.Add(-1) })
 			defer release()
 			defer client.Close()
-			server, err := r.dial()
+			server, err := dialPort(r.Port)
 			if err != nil {
 				return err
 			}
 			defer server.Close()
-			return converse(ctx, client, server, release)
+			return converse(ctx, newSocket(client), newSocket(server), release)
 		})
 	}
 	took := wait.Stopwatch()
@@ -49,14 +49,18 @@ func (r *Relay) serveApplication(ctx context.Context) error {
 
 // converse passes bytes between the web server and the application as they arrive. It parses them only to learn where
 // each response begins and ends, so that it can close the connection between two requests. Web servers do not pipeline.
-func converse(ctx context.Context, client, server net.Conn, upgraded func()) error {
+// The web server keeps its connection even if the application wants a new one for each request, as gunicorn does.
+func converse(ctx context.Context, client, server *socket, upgraded func()) error {
+	var spent atomic.Bool  // The next request needs a new connection to the application.
 	var active atomic.Bool // A request has arrived, and its response has not begun.
 	requests := make(chan *http.Request, 4)
 	go panics.Catch(func() error {
 		defer close(requests)
 		defer server.Close()
 		in := buffered(io.TeeReader(client, writerFunc(func(data []byte) (int, error) {
-			active.Store(true)
+			if active.Store(true); spent.Swap(false) {
+				server.reconnect()
+			}
 			_, _ = server.Write(data) // The application may respond without reading the body.
 			return len(data), nil
 		})))
@@ -78,35 +82,27 @@ func converse(ctx context.Context, client, server net.Conn, upgraded func()) err
 		if server.Close(); !hasBody {
 			client.Close()
 		}
-		_ = closeWrite(client)
+		_ = client.CloseWrite()
 		defer time.AfterFunc(keepAlive, func() { client.Close() }).Stop()
 		for range requests {
 		}
 	}()
 	idle := time.AfterFunc(time.Minute, func() {
 		if !active.Load() {
+			client.Close()
 			server.Close()
 		}
 	})
 	defer idle.Stop()
-	// iwx-sited tells from new connections that the application is in use, so none is reused for long.
-	atStart, age := true, wait.Stopwatch()
-	out := buffered(io.TeeReader(server, writerFunc(func(data []byte) (int, error) {
-		size := len(data)
-		if atStart {
-			idle.Stop()
-			if active.Store(false); (ctx.Err() != nil || age() > keepAlive) && !bytes.HasPrefix(data, []byte("HTTP/1.1 1")) {
-				data = bytes.Replace(data, []byte("\r\n"), []byte("\r\nConnection: close\r\n"), 1)
-			}
-		}
-		atStart = false
-		_, err := client.Write(data)
-		return size, err
-	})))
+	held := &delayedTee{from: server, to: client}
+	defer held.flush()
+	out, age := buffered(held), wait.Stopwatch()
 	defer readers.Put(out)
-	for ; ; atStart = true {
-		if _, err := out.Peek(1); err != nil {
-			return err
+	for connected := true; ; {
+		if connected { // The application may close an idle connection.
+			if _, err := out.Peek(1); err != nil {
+				return err
+			}
 		}
 		request := <-requests
 		hasBody = request == nil || request.ContentLength != 0
@@ -114,16 +110,52 @@ func converse(ctx context.Context, client, server net.Conn, upgraded func()) err
 		for err == nil && response.StatusCode < http.StatusOK && response.StatusCode != http.StatusSwitchingProtocols {
 			response, err = http.ReadResponse(out, request)
 		}
-		if err != nil || request == nil || response.StatusCode == http.StatusSwitchingProtocols {
+		idle.Stop()
+		if active.Store(false); err != nil || request == nil || response.StatusCode == http.StatusSwitchingProtocols {
 			upgraded()
 			_, err = io.Copy(io.Discard, out)
 			return err
 		}
-		if _, err := io.Copy(io.Discard, response.Body); err != nil || response.Close {
+		const closing = "\r\nConnection: close\r\n"
+		last, delimited := response.Close, response.ContentLength >= 0 || response.TransferEncoding != nil
+		switch head, _, _ := bytes.Cut(held.data, []byte("\n\r\n")); {
+		case !bytes.HasPrefix(head, []byte("HTTP/1.")) || bytes.HasPrefix(head, []byte("HTTP/1.1 1")):
+		case ctx.Err() != nil || age() > keepAlive: // iwx-sited tells from new connections that the application is in use.
+			held.data = bytes.Replace(held.data, []byte("\r\n"), []byte(closing), 1)
+		case last && delimited && !hasBody && !request.Close && bytes.Contains(head, []byte(closing[:len(closing)-1])):
+			held.data, last = bytes.Replace(held.data, []byte(closing), []byte("\r\n"), 1), false
+		}
+		if _, err := io.Copy(io.Discard, response.Body); err != nil || last || out.Buffered() > 0 {
 			return err
 		}
-		idle.Reset(keepAlive)
+		if connected = !response.Close; !connected {
+			_ = server.CloseWrite() // The application may be gone.
+			spent.Store(true)
+		}
+		if idle.Reset(keepAlive); held.flush() != nil {
+			return net.ErrClosed
+		}
 	}
+}
+
+// delayedTee is like io.TeeReader, but writes what it has read only before the next read. Until then, data can be changed.
+type delayedTee struct {
+	from, to *socket
+	data     []byte
+}
+
+func (t *delayedTee) Read(p []byte) (n int, err error) {
+	if err = t.flush(); err == nil {
+		n, err = t.from.Read(p)
+	}
+	t.data = append(t.data, p[:n]...)
+	return n, err
+}
+
+func (t *delayedTee) flush() error {
+	_, err := t.to.Write(t.data)
+	t.data = t.data[:0]
+	return err
 }
 
 var readers = sync.Pool{New: func() any { return bufio.NewReaderSize(nil, 16<<10) }}

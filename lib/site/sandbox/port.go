@@ -1,9 +1,11 @@
 package sandbox
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"slices"
@@ -50,8 +52,22 @@ func (p *Port) Close() error {
 	return errors.Join(p.send(p.message(unix.NFT_MSG_DELTABLE)), p.Owner.Close())
 }
 
-// DialPort connects to a program at a port of this server. One that listens on "localhost" may only have IPv6.
-func DialPort(port int) (net.Conn, error) {
+// Accepts reports whether a program accepts connections at a port, by waiting for it to close an empty one. Listening is
+// not enough: gunicorn does that before it loads the application.
+func Accepts(ctx context.Context, port int) bool {
+	conn, err := dialPort(port)
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	_ = closeWrite(conn) // The read fails too.
+	_, err = conn.Read(make([]byte, 1))
+	return err == nil || errors.Is(err, io.EOF)
+}
+
+// dialPort connects to a program at a port of this server. One that listens on "localhost" may only have IPv6.
+func dialPort(port int) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: 10 * time.Second, KeepAlive: -1}
 	conn, err := dialer.Dial("tcp", "127.0.0.1:"+strconv.Itoa(port))
 	if errors.Is(err, unix.ECONNREFUSED) {

@@ -68,7 +68,10 @@ func (r *Relay) Run(ctx context.Context) error {
 	// Requests stay in the backlog until the server listens.
 	pause := func(took time.Duration) time.Duration { return max(3*time.Millisecond, took/50) }
 	err := wait.Until(running, pause, func() (bool, error) {
-		conn, err := r.dial()
+		if r.Port != 0 {
+			return Accepts(running, r.Port), nil
+		}
+		conn, err := net.Dial("tcp", RelayAddress)
 		return err == nil && conn.Close() == nil, nil
 	})
 	if err == nil && r.Port != 0 {
@@ -87,13 +90,6 @@ func (r *Relay) Run(ctx context.Context) error {
 		return err
 	}
 	return fmt.Errorf("the web server exited: %w", cmp.Or(status, errors.New("exit status 0")))
-}
-
-func (r *Relay) dial() (net.Conn, error) {
-	if r.Port != 0 {
-		return DialPort(r.Port)
-	}
-	return net.Dial("tcp", RelayAddress)
 }
 
 // serve accepts connections until ctx ends, and returns when all of them are closed.

@@ -122,7 +122,7 @@ func sharedMemory(pid int) (bytes int64) {
 }
 
 // stopIdle stops the services that have been idle for IdleStop, and then the least recently used ones while all
-// of them exceed the budget. It never stops one that has a request.
+// of them exceed the budget. It never stops one that has a request, or one that could not start again.
 func (s *Supervisor) stopIdle() {
 	list := slices.DeleteFunc(slices.Collect(maps.Keys(s.running)), func(svc *service) bool { return svc.run == nil })
 	slices.SortFunc(list, func(a, b *service) int {
@@ -139,7 +139,7 @@ func (s *Supervisor) stopIdle() {
 		if total <= s.Budget && s.Now().Sub(svc.run.used) < s.IdleStop {
 			return
 		}
-		if q := s.backlogOf(svc, tables); q.waiting+len(q.running) == 0 && svc.run.process != nil {
+		if q := s.backlogOf(svc, tables); q.waiting+len(q.running) == 0 && svc.run.process != nil && !svc.keepsOldRelease() {
 			if total > s.Budget {
 				s.countEviction()
 			}
@@ -200,21 +200,25 @@ func resolve(of *unit.Site, relative, what string) (path string, err error) {
 
 // stopWhen stops a run once it is outdated. It asks less often while the run is idle, and without the lock, since the
 // storage may hang.
-func (s *Supervisor) stopWhen(ctx context.Context, svc *service, r *run, outdated func() bool) {
+func (s *Supervisor) stopWhen(ctx context.Context, svc *service, r *run, check func() (outdated, displaced bool)) {
 	const every = 2 * time.Second
 	for round := 1; wait.Sleep(ctx, every) == nil; round++ {
-		var inUse bool
-		s.locked("check a service", func() { inUse = svc.Own != nil || s.Now().Sub(r.used) < 2*every })
-		if !inUse && round%15 != 0 {
+		var due bool
+		s.locked("check a service", func() {
+			due = !r.stopped && (svc.Own != nil || s.Now().Sub(r.used) < 2*every || round%15 == 0)
+			if due && r.keptFor != "" && s.Noted(unit.NotStarted, svc.site.Domain, time.Minute) == "" {
+				_ = s.Note(unit.Notice{Kind: unit.NotStarted, Domain: svc.site.Domain, Text: r.keptFor}) // The next round retries.
+			}
+		})
+		if !due {
 			continue
 		}
-		if outdated() {
+		if outdated, displaced := check(); outdated || displaced {
 			s.locked("stop a service", func() {
-				if svc.run == r {
+				if r.displaced = displaced; svc.run == r {
 					s.replace(svc)
 				}
 			})
-			return
 		}
 	}
 }

@@ -32,6 +32,10 @@ var variable = input.Pattern(`\$((PORT|HOME)\b|\{(PORT|HOME)\})`)
 
 func (svc *service) isWorker() bool { return svc.Own != nil && !svc.Own.Web }
 
+func (svc *service) keepsOldRelease() bool {
+	return svc.run.keptFor != "" || svc.previous != nil && svc.previous.ended.IsZero()
+}
+
 // ownCommand returns how to start a program. port is nil for a worker.
 func (s *Supervisor) ownCommand(site *unit.Site, svc *unit.Service, port *sandbox.Port, parents []string) *sandbox.Command {
 	c := s.sandboxOf(site, parents)
@@ -81,26 +85,40 @@ func (s *Supervisor) replace(svc *service) {
 	}
 }
 
-// awaitListening ends the previous run of a web application once r listens. It ends both if r never does.
+// awaitListening ends the previous run of a web application once r listens. It ends r if that never happens.
 func (s *Supervisor) awaitListening(running context.Context, svc *service, r *run, port int) {
 	ctx, cancel := context.WithTimeout(running, listenLimit)
 	defer cancel()
-	err := wait.Soon(ctx, 100*time.Millisecond, func() (bool, error) {
-		conn, err := sandbox.DialPort(port)
-		return err == nil && conn.Close() == nil, nil
-	})
+	err := wait.Soon(ctx, 100*time.Millisecond, func() (bool, error) { return sandbox.Accepts(ctx, port), nil })
 	s.locked("start a web application", func() {
 		switch {
 		case svc.run != r || running.Err() != nil:
 		case err == nil:
 			r.listens = true
 			s.end(svc, svc.previous)
+			s.ClearNotice(unit.NotStarted, svc.site.Domain)
+			s.MarkRun(svc.Name, false)
 		default:
-			s.stop(svc)
-			svc.retryAt, s.running[svc] = s.Now().Add(listenLimit), true
-			s.noteExit(svc, "failed to start", fmt.Errorf("it did not listen on $PORT within %s", human.Duration(listenLimit)))
+			s.failStart(svc, listenLimit, fmt.Errorf("it did not listen on $PORT within %s", human.Duration(listenLimit)))
 		}
 	})
+}
+
+// failStart ends a run of a web application that has not come up. The previous one keeps serving if it still has the
+// site's directory and basis. Otherwise, requests are refused for the length of pause.
+func (s *Supervisor) failStart(svc *service, pause time.Duration, err error) {
+	old := svc.previous
+	if old == nil || old.process == nil || !old.ended.IsZero() || old.displaced || old.basis != readBases(s.Root).of(svc.site, &svc.Service) {
+		s.note(unit.NotStarted, svc.site.Domain, exitText(svc, "failed to start", err))
+		s.stop(svc)
+		svc.retryAt, s.running[svc] = s.Now().Add(pause), true
+		return
+	}
+	s.end(svc, svc.run)
+	svc.run, svc.previous, old.stopped = old, nil, false
+	old.keptFor = exitText(svc, "failed to start", err) + "; the previous release is still serving"
+	s.note(unit.NotStarted, svc.site.Domain, old.keptFor)
+	s.MarkRun(svc.Name, false)
 }
 
 // placeWorkers runs the sites' workers while this server has the lease for cron jobs, which only one server has at a

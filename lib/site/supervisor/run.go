@@ -48,6 +48,9 @@ type run struct {
 	grace    time.Duration // its time to stop, if it is one of the site's own programs
 	listens  bool          // it is a web application that has opened its port
 
+	keptFor   string // the notice that its successor has failed to start; see failStart
+	displaced bool   // the site's directory has been replaced since it started
+
 	// Only WatchRequests uses these.
 	busy   bool      // a worker had a request at the last check
 	hungAt time.Time // when it was last reported as hung
@@ -71,7 +74,6 @@ func (s *Supervisor) wake(svc *service, broken bool) {
 		return
 	}
 	s.running[svc] = true
-	_ = os.WriteFile(s.RunMark(svc.Name), nil, 0o600) // Only iwx-site show depends on it.
 	s.start(svc)
 }
 
@@ -84,7 +86,9 @@ func (s *Supervisor) start(svc *service) {
 	if svc.Own != nil {
 		r.grace = svc.Own.Grace()
 	}
-	svc.run = r
+	if svc.run = r; !svc.isWorker() {
+		s.MarkRun(svc.Name, svc.Own != nil)
+	}
 	socket, err := duplicate(svc.socket)
 	if err != nil {
 		s.exited(svc, r, err)
@@ -156,6 +160,10 @@ func (s *Supervisor) exited(svc *service, r *run, err error) {
 	if r.stopped {
 		return
 	}
+	if svc.Own != nil && !r.listens {
+		s.failStart(svc, retryAfter, err)
+		return
+	}
 	s.stop(svc)
 	what := "exited"
 	if s.Now().Sub(r.began) < settledAfter && !r.listens {
@@ -170,11 +178,15 @@ func (s *Supervisor) exited(svc *service, r *run, err error) {
 }
 
 func (s *Supervisor) noteExit(svc *service, what string, err error) {
-	kind, reason := unit.Failing, fault.Shorten(fault.Message(cmp.Or(err, errors.New("exit status 0"))), 200)
+	kind := unit.Failing
 	if svc.Own != nil {
 		kind = unit.OfProgram + svc.Own.Name
 	}
-	s.note(kind, svc.site.Domain, fmt.Sprintf("its %s %s: %s", svc.Program(), what, reason))
+	s.note(kind, svc.site.Domain, exitText(svc, what, err))
+}
+
+func exitText(svc *service, what string, err error) string {
+	return fmt.Sprintf("its %s %s: %s", svc.Program(), what, fault.Shorten(fault.Message(cmp.Or(err, errors.New("exit status 0"))), 200))
 }
 
 // execute runs a service until it exits, and closes socket. It does not hold the lock, since the storage may hang.
@@ -237,9 +249,12 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 	output.Close()
 	running, done := context.WithCancel(context.Background())
 	go panics.Catch(func() error {
-		s.stopWhen(running, of, r, func() bool {
+		failed := false
+		s.stopWhen(running, of, r, func() (outdated, displaced bool) {
 			current, err := releaseFor(site, svc)
-			return err != nil || !svc.IsApache() && current != release || isReplaced(site.Dir, dir) || cache.Overflowed()
+			outdated = failed != (err != nil) || !svc.IsApache() && current != release || cache.Overflowed()
+			release, failed = current, err != nil // A release that cannot start is tried only once.
+			return outdated, isReplaced(site.Dir, dir)
 		})
 		return nil
 	})

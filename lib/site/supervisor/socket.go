@@ -193,7 +193,7 @@ func (s *Supervisor) awaitExits(ctx context.Context, runs []*run) {
 	_ = wait.Soon(ctx, 50*time.Millisecond, func() (done bool, _ error) {
 		s.locked("wait for exits", func() {
 			done = !slices.ContainsFunc(runs, func(r *run) bool {
-				return r.process != nil && (r.ended.IsZero() || s.Now().Sub(r.ended) < 5*time.Second)
+				return r.process != nil && r.stopped && (r.ended.IsZero() || s.Now().Sub(r.ended) < 5*time.Second)
 			})
 		})
 		return done, nil

@@ -1,11 +1,15 @@
 package unit
 
 import (
+	"context"
 	"encoding/json"
 	"os"
 	"path/filepath"
 	"slices"
 	"time"
+
+	"iwx/lib/site"
+	"iwx/lib/sys/wait"
 )
 
 // BusySites returns the domains of the sites whose requests have recently waited for a worker: true for those
@@ -18,15 +22,36 @@ func (u Units) BusySites() (busy map[string]bool) {
 // RunMark returns the file that exists while a service runs.
 func (u Units) RunMark(service string) string { return filepath.Join(u.SiteRun, "started", service) }
 
+// MarkRun creates the RunMark. It is empty unless the service is a web application that is still starting.
+func (u Units) MarkRun(service string, starting bool) {
+	_ = os.WriteFile(u.RunMark(service), map[bool][]byte{true: []byte("starting")}[starting], 0o600) // Only reports depend on it.
+}
+
+// StartService is the service of a server's channel that calls AwaitStart.
+const StartService = "site-start"
+
+// AwaitStart waits while a site's web application is starting on this server, and returns why it has failed, or "".
+func (u Units) AwaitStart(ctx context.Context, domain string) string {
+	if _, err := site.ParseDomain(domain); err != nil {
+		return err.Error()
+	}
+	if wait.Soon(ctx, 100*time.Millisecond, func() (bool, error) { return !u.marked(domain, 1), nil }) != nil {
+		return "its web application is still starting"
+	}
+	return u.Noted(NotStarted, domain, NoticeLasts)
+}
+
 // RunningService is the service of a server's channel that takes a domain, and answers with the server's name if it Runs
 // that site, or else with "".
 const RunningService = "site-running"
 
 // Runs reports whether a service of a site runs on this server.
-func (u Units) Runs(domain string) bool {
+func (u Units) Runs(domain string) bool { return u.marked(domain, 0) }
+
+func (u Units) marked(domain string, minSize int64) bool {
 	site, _ := u.Read(domain) // The daemon cannot run an unreadable unit either.
 	return site != nil && slices.ContainsFunc(site.Services, func(svc Service) bool {
-		_, err := os.Stat(u.RunMark(svc.Name))
-		return err == nil
+		info, err := os.Stat(u.RunMark(svc.Name))
+		return err == nil && info.Size() >= minSize
 	})
 }

@@ -28,6 +28,7 @@ const (
 	AtCPU      = "cpu"
 	AtTasks    = "tasks"
 	OfProgram  = "program." // begins the kinds about a site's own programs, so that one cannot hide another
+	NotStarted = "start"    // the last start of the web application has failed
 
 	// These are about the whole server, and have no domain.
 	Busy     = "busy"     // see BusySites
@@ -48,8 +49,11 @@ func (u Units) Note(n Notice) error {
 }
 
 // ClearNotices removes the notices of a site.
-func (u Units) ClearNotices(domain string) {
-	paths, _ := filepath.Glob(filepath.Join(u.notices(), "*_"+domain)) // A domain has no special characters.
+func (u Units) ClearNotices(domain string) { u.ClearNotice("*", domain) }
+
+// ClearNotice removes those whose kind matches a pattern.
+func (u Units) ClearNotice(kind, domain string) {
+	paths, _ := filepath.Glob(filepath.Join(u.notices(), kind+"_"+domain)) // A domain has no special characters.
 	for _, path := range paths {
 		_ = os.Remove(path) // otherwise it expires
 	}

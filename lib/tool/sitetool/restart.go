@@ -1,12 +1,17 @@
 package sitetool
 
 import (
+	"sync/atomic"
+	"time"
+
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/nodestatus/logs"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/site"
+	"iwx/lib/site/unit"
 	"iwx/lib/sys/fault"
 )
 
@@ -32,7 +37,23 @@ func (v *restartVerb) Run(c *cli.Context, server *local.Server) error {
 	cascade.CountRestart(&spec)
 	ch := &sites.Change{Restart: true}
 	ch.Specs = []site.Spec{spec}
-	return cascade.ApplyNow(c, editor, ch, "restarted site "+spec.Domain, v.Flags)
+	if !spec.HasWebApplication() {
+		return cascade.ApplyNow(c, editor, ch, "restarted site "+spec.Domain, v.Flags)
+	}
+	if err := cascade.ApplyNow(c, editor, ch, "restarting site "+spec.Domain, v.Flags); err != nil {
+		return err
+	}
+	var failed atomic.Bool // A server that does not answer only gets a warning.
+	_, reasons, err := logs.AskAll(c, server, unit.StartService, spec.Domain, time.Minute, func(why string) string {
+		failed.CompareAndSwap(false, why != "")
+		return why
+	})
+	if failed.Load() {
+		return fault.Hint(fault.New(fault.Failed, "cannot restart site %s: %v", spec.Domain, reasons), "iwx-site log %s", spec.Domain)
+	} else if reasons != nil {
+		c.Warnf("cannot tell whether the web application has started: %v", reasons)
+	}
+	return err
 }
 
 // checkActive fails if a site may not run programs.
