@@ -348,6 +348,7 @@ type Registration struct {
 	Mail         bool        // SyncState.Mail
 	MailRelay    bool        // SyncState.MailRelay
 	SelfTests    bool        // SyncState.SelfTests
+	FetchesKey   bool        // SyncState.FetchesKey
 
 	Network *host.Network // from its facts; nil if it has an earlier version
 }

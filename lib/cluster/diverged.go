@@ -77,6 +77,8 @@ type SyncState struct {
 	Mail      bool // its version can have mail servers
 	MailRelay bool // and they relay to the manager with its certificate
 	SelfTests bool // it can test itself
+
+	FetchesKey bool // as the standby, it asks for the manager's Ceph key
 }
 
 // updateSyncState saves how the node's position relates to this log, at the first poll of its daemon and
@@ -88,7 +90,7 @@ func (m *Manager) updateSyncState(ctx context.Context, id string, p *presence, r
 		return nil
 	}
 	state := SyncState{Seen: m.Now(), Received: from.Seq, SharesKey: !req.OwnKey, Proves: req.Nonce != "", Mail: req.Mail, MailRelay: req.MailRelay,
-		SelfTests: req.SelfTests}
+		SelfTests: req.SelfTests, FetchesKey: req.FetchesKey}
 	if from != v.head {
 		var err error
 		if state.Trouble, _, err = m.whyDiverged(ctx, v, from); err != nil {
@@ -96,7 +98,7 @@ func (m *Manager) updateSyncState(ctx context.Context, id string, p *presence, r
 		}
 	}
 	state.MaybeLostFrom = m.awaited(v, &n, from, state.Trouble, req.Sig)
-	changed, err := m.saveSyncState(ctx, id, p, fmt.Sprint(req.Instance, state.Trouble, state.MaybeLostFrom, state.SharesKey, state.Proves, state.Mail, state.MailRelay, state.SelfTests), state)
+	changed, err := m.saveSyncState(ctx, id, p, fmt.Sprint(req.Instance, state.Trouble, state.MaybeLostFrom, state.SharesKey, state.Proves, state.Mail, state.MailRelay, state.SelfTests, state.FetchesKey), state)
 	if err != nil || !changed {
 		return err
 	}

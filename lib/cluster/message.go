@@ -245,6 +245,7 @@ type PollRequest struct {
 	Mail       bool     `json:"mail,omitempty"`       // the node can have mail servers
 	MailRelay  bool     `json:"relay,omitempty"`      // and they can relay to the manager with its certificate
 	SelfTests  bool     `json:"self_tests,omitempty"` // the node knows the items of package selftest
+	FetchesKey bool     `json:"ceph_key,omitempty"`   // see SyncState
 	Stops      bool     `json:"stops,omitempty"`      // the node follows Orders.StopSeq, and returns it in Orders
 	Nonce      string   `json:"nonce,omitempty"`      // the manager signs its answer for this request, see Signed
 	Wait       int64    `json:"wait_ms"`

@@ -16,7 +16,7 @@ const (
 type MountHealth struct {
 	Path  string `json:"path"`
 	State string `json:"word"`
-	Error string `json:"error,omitempty"` // one line, with MountMissing
+	Error string `json:"error,omitempty"` // one line, with MountMissing; with MountOK, a remark
 	Since int64  `json:"since"`           // since when it is in this state, unix milliseconds
 }
 

@@ -82,7 +82,8 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 			Health: func(ctx context.Context, m nfs.Mount) converge.MountHealth {
 				return prober.Check(ctx, []nfs.Mount{m})[0]
 			},
-			Mounted: vhost.DropLocalViews,
+			Mounted:  vhost.DropLocalViews,
+			FetchKey: func(ctx context.Context) (string, error) { return fetchCephKey(ctx, s, now) },
 		}
 		list[firewall.Kind] = firewallApplier{server: s}
 		list[sftp.Kind] = sftp.Applier{Run: s.Run}
@@ -366,7 +367,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		var profile items
 		profile.add(converge.Make(KindManager, "address", managerSpec{Addresses: c.Identity.ManagerAddresses()}))
 		c.addFirewall(&profile, n.ID)
-		c.addMounts(&profile, n.ID == c.Standby.Node)
+		c.addMounts(&profile, n)
 
 		// The node holds the virtual IPs that reach it by direct routing or through a tunnel, also from an
 		// external balancer, and does not announce them.

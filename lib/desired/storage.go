@@ -42,7 +42,7 @@ func (c *Cluster) memberAddresses() (list []netip.Addr) {
 func (c *Cluster) addManagerStorage(profile *items) {
 	c.addExports(profile)
 	if c.Config.Storage.Server != "" {
-		c.addMounts(profile, true)
+		c.addMounts(profile, nil)
 	}
 }
 
@@ -51,18 +51,22 @@ func (c *Cluster) delegates() bool {
 	return c.Config.Storage.Delegations && !slices.ContainsFunc(c.Members, func(n cluster.Registration) bool { return !n.SelfTests })
 }
 
-// addMounts adds the items of a server that mounts the shares. The manager and the standby are privileged.
-func (c *Cluster) addMounts(profile *items, privileged bool) {
+// addMounts adds the items of a node that mounts the shares, or of the manager if n is nil. The standby uses the manager's
+// Ceph key, unless its version is too old to take over.
+func (c *Cluster) addMounts(profile *items, n *cluster.Registration) {
 	storage := c.Config.Storage
 	if c.Sandboxed || !storage.Enabled {
 		return
 	}
 	storage.Server, storage.Delegations = cmp.Or(storage.Server, c.Identity.Manager.Addr().String()), c.delegates()
-	mounts, err := nfs.Mounts(storage, privileged)
+	mounts, err := nfs.Mounts(storage, n == nil || n.ID == c.Standby.Node && n.FetchesKey)
 	if err != nil {
 		profile.add(converge.Item{}, err)
 	}
 	for _, m := range mounts {
+		if n != nil && m.ManagerKey != "" {
+			m.Ceph.Secret = "" // iwx-api can read profiles; see fetchCephKey.
+		}
 		profile.add(m.Item())
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -32,7 +34,7 @@ func storageOf(t *testing.T, text string, own bool, members ...string) (manager,
 	}
 	var theirs, mounts items
 	c.addManagerStorage(&theirs)
-	c.addMounts(&mounts, false)
+	c.addMounts(&mounts, &cluster.Registration{})
 	if err := cmp.Or(theirs.err, mounts.err); err != nil {
 		t.Fatal(err)
 	}
@@ -94,6 +96,31 @@ func TestStorageItems(t *testing.T) {
 		manager, node := storageOf(t, tt.text, tt.own, tt.members...)
 		if manager != tt.manager || node != tt.node {
 			t.Errorf("%s: got\n%s\n%s", tt.name, manager, node)
+		}
+	}
+}
+
+// TestManagersCephKey checks that no profile that passes through iwx-api has the secret.
+func TestManagersCephKey(t *testing.T) {
+	ring := func(name string) string {
+		file := filepath.Join(t.TempDir(), name)
+		if err := os.WriteFile(file, fmt.Appendf(nil, "[client.%s]\nkey = AQAAAAAAAAAAAAAAAAAA%[1]s\n", name), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return file
+	}
+	c := &Cluster{Identity: &cluster.Identity{}}
+	c.Standby.Node = "standby"
+	c.Config.Storage = conf.Storage{Enabled: true, Type: "ceph", Server: "mon", Shares: []conf.Share{{Path: "/srv/iwx"}}, CephKey: ring("manager"), CephNodeKey: ring("node")}
+	for n, want := range map[*cluster.Registration]string{
+		nil:                               `AAmanager"},"manager_key"`,
+		{ID: "standby", FetchesKey: true}: `{"name":"manager","secret":""},"manager_key"`,
+		{ID: "standby"}:                   `AAnode"}}`,
+		{ID: "other", FetchesKey: true}:   `AAnode"}}`,
+	} {
+		var profile items
+		if c.addMounts(&profile, n); !strings.Contains(lines(profile.list), want) {
+			t.Errorf("want %s in %s (%v)", want, lines(profile.list), profile.err)
 		}
 	}
 }

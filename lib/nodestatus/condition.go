@@ -114,6 +114,7 @@ func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition
 		list = append(list, Standby(n.Status.Mirror, now)...)
 		// It is only a note, so that it does not hold up iwx-node upgrade. Version 0.1 knows only schema 33 of the state.
 		if v := n.Status.Version; strings.HasPrefix(v, "0.1.") || v == "0.1-dev" {
+			list = slices.DeleteFunc(list, func(c condition.Condition) bool { return c.Item == "ceph key" }) // It gets that after the upgrade.
 			list = append(list, condition.Condition{Kind: condition.KindStandby, Item: "iwx", State: "too old", Advice: true,
 				Detail: "it cannot read the manager's backups, and so cannot take over, until you run iwx-node upgrade " + n.Name})
 		}
@@ -396,7 +397,7 @@ func Storage(mounts []converge.MountHealth) (list []condition.Condition) {
 			Hint: "check that the NFS server (port 2049) or Ceph is running and reachable; the mount recovers automatically",
 		}
 		if h.State == converge.MountOK {
-			c.State, c.Severity = "ok", condition.OK
+			c.State, c.Severity, c.Advice = "ok", condition.OK, h.Error != ""
 		}
 		list = append(list, c)
 	}

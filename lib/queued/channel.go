@@ -64,7 +64,7 @@ func (d *daemonBase) services() (services channel.Services, end func()) {
 		unit.CacheService: channel.Answering(d.askCache),
 		purgeService:      d.exchangePurges,
 		nfs.WriteService: channel.Answering(func(ctx context.Context, r nfs.WriteRequest) string {
-			if err := (nfs.Sharing{Command: command.Run, Dir: d.Run}).Write(ctx, r); err != nil {
+			if err := (nfs.Sharing{Command: command.Run, Dir: d.Run}).WriteOnNode(ctx, r); err != nil {
 				return fault.Message(err)
 			}
 			return ""

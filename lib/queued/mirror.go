@@ -17,6 +17,7 @@ import (
 	"iwx/lib/cluster/standby/stranded"
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/database"
+	"iwx/lib/desired"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/takeover"
@@ -66,6 +67,13 @@ func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.Mirr
 	}
 	if req.Share == takeover.RehearsalShare {
 		return m.rehearse()
+	}
+	if req.Share == desired.CephKeyShare {
+		sealed, err := desired.SealCephKey(m.config.Load().Storage, req.Recipient)
+		if err != nil {
+			return nil, err
+		}
+		return m.converse("the Ceph key", func(conn *os.File) error { _, err := conn.Write(sealed); return err })
 	}
 	if req.Share == "" {
 		if m.switching.Load() || m.ended.Load() != nil {

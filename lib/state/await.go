@@ -106,8 +106,8 @@ func (s *Store) SaveSyncState(ctx context.Context, id string, state cluster.Sync
 			return err
 		}
 		// Each of these abilities came with a later version than the one before it, so one column counts them.
-		mailChanged, err := t.changes(`UPDATE node SET serves_mail = ?1 + ?2 + ?3 WHERE id = ?4 AND serves_mail <> ?1 + ?2 + ?3`,
-			state.Mail, state.MailRelay, state.SelfTests, id)
+		mailChanged, err := t.changes(`UPDATE node SET serves_mail = ?1 + ?2 + ?3 + ?4 WHERE id = ?5 AND serves_mail <> ?1 + ?2 + ?3 + ?4`,
+			state.Mail, state.MailRelay, state.SelfTests, state.FetchesKey, id)
 		if err != nil {
 			return err
 		}

@@ -50,9 +50,9 @@ func (s *Store) Registrations(ctx context.Context) ([]cluster.Registration, erro
 			&n.ID, &n.Name, &n.Membership, asAddr(&n.Address), &n.Start, asTime(&n.EndedAt), &n.EndedBy, asTime(&n.LastSeen),
 			&n.Orders.Paused, &n.Orders.Retry, &n.Orders.RetrySeq, &n.Orders.StopSeq, &n.Orders.StopBy, &n.Orders.SiteCheck, &n.Orders.PathTest, &n.Orders.Logs,
 			asJSON(&n.Tail), asAddr(&n.SourceAddr), asAddr(&n.FormerAddr), &n.MaybeLostFrom, asJSON(&n.WentBack),
-			&n.Certificate.Serial, asTime(&n.Certificate.Expires), &n.Certificate.Key, &n.FormerSerial, asTime(&n.LastExpiry), &n.Orders.Rekey, &n.SharesKey, &n.Proves, &n.Mail, &n.MailRelay, &n.SelfTests, asJSON(&n.Network),
+			&n.Certificate.Serial, asTime(&n.Certificate.Expires), &n.Certificate.Key, &n.FormerSerial, asTime(&n.LastExpiry), &n.Orders.Rekey, &n.SharesKey, &n.Proves, &n.Mail, &n.MailRelay, &n.SelfTests, &n.FetchesKey, asJSON(&n.Network),
 		}
-	}, `SELECT id, name, membership, address, start, ended_at, ended_by, last_seen, paused, retry, retry_seq, stop_seq, stop_by, look, trial, logs, tail, connects, former, awaited, went_back, cert_serial, cert_expires, cert_key, former_serial, last_expiry, rekey, shares_key, proves, serves_mail > 0, serves_mail > 1, serves_mail > 2,
+	}, `SELECT id, name, membership, address, start, ended_at, ended_by, last_seen, paused, retry, retry_seq, stop_seq, stop_by, look, trial, logs, tail, connects, former, awaited, went_back, cert_serial, cert_expires, cert_key, former_serial, last_expiry, rekey, shares_key, proves, serves_mail > 0, serves_mail > 1, serves_mail > 2, serves_mail > 3,
 		CASE WHEN json_valid(facts) THEN coalesce(facts ->> 'network', '') ELSE '' END FROM node`)
 }
 

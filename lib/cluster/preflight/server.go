@@ -69,6 +69,7 @@ type Host struct {
 	ProbeAddress func(ctx context.Context, link string, addr netip.Addr) (net.HardwareAddr, error)
 
 	MountPointsInUse bool // by the storage that Storage is going to replace
+	Restores         bool // the server is going to continue an existing cluster
 }
 
 // Existing is the role and cluster that an earlier setup gave this server.

@@ -154,6 +154,9 @@ func (h Host) tryShare(ctx context.Context, own, node nfs.Mount) Result {
 		sharing := nfs.Sharing{Command: h.Command, Dir: dir} // There may be no node yet, so a second mount stands in.
 		err = sharing.FromManager(ctx, own, node, sharing.Write)
 	}
+	if err == nil && h.Storage.IsCeph() {
+		return h.cephKernel()
+	}
 	older := own
 	older.Options += ",nfsvers=4.1"
 	switch {
@@ -169,4 +172,18 @@ func (h Host) tryShare(ctx context.Context, own, node nfs.Mount) Result {
 		return fail("iwx-cluster-setup config set storage.options=nfsvers=4.1", "%s has NFS 4.1, but not 4.2", own.Source)
 	}
 	return fail("check that the server exports it to this address and that port 2049 is open", "%s cannot be mounted: %v", own.Source, err)
+}
+
+// cephKernel keeps a new cluster from starting on a kernel that is unsafe for its nodes. The manager's own key is not
+// affected, so an existing cluster is only warned. Each node checks itself before its first mount.
+func (h Host) cephKernel() Result {
+	const remedy = "install a newer kernel on every server; see CEPHFS in iwx-storage(7)"
+	switch err := nfs.Kernel(h.Sys).CheckRootSquash(); {
+	case err == nil:
+		return ok("")
+	case h.Role == Manager && h.Existing.Role == "" && !h.Restores:
+		return fail(remedy, "%v", err)
+	default:
+		return warn(remedy, "%v", err)
+	}
 }

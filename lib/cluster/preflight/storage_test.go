@@ -59,3 +59,15 @@ func TestSquashedShare(t *testing.T) {
 		})
 	}
 }
+
+// TestCephKernel checks that an old kernel stops a new cluster, but neither a restore nor a promotion.
+func TestCephKernel(t *testing.T) {
+	sys := t.TempDir()
+	write(t, filepath.Join(sys, "proc/sys/kernel/osrelease"), "6.1.0-40-amd64\n")
+	for i, h := range []Host{{Role: Manager}, {Role: Manager, Restores: true}, {Role: Manager, Existing: Existing{Role: Node}}, {Role: Node}} {
+		h.Sys = sys
+		if r := h.cephKernel(); r.Status == prereq.OK || (r.Status == prereq.Fail) != (i == 0) {
+			t.Errorf("host %d: %+v", i, r)
+		}
+	}
+}

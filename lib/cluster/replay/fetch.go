@@ -185,6 +185,7 @@ func (f *Fetcher) poll(ctx context.Context, wait time.Duration) (more bool, err 
 		Mail:       true,
 		MailRelay:  true,
 		SelfTests:  true,
+		FetchesKey: true,
 		Stops:      true,
 		Wait:       wait.Milliseconds(),
 	}

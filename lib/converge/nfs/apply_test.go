@@ -419,3 +419,17 @@ func TestViews(t *testing.T) {
 		t.Errorf("the views are %q", got)
 	}
 }
+
+// TestFetchedKey checks that the standby accepts only the key that its profile names, and fetches it only once.
+func TestFetchedKey(t *testing.T) {
+	m, _ := mounter(t)
+	at := filepath.Join(t.TempDir(), "iwx")
+	i, _ := Mount{Path: at, Source: "mon:/iwx", Ceph: CephKey{Name: "manager"}, ManagerKey: keyDigest("right")}.Item()
+	for _, c := range []struct{ sent, saved string }{{"forged", ""}, {"right", "right"}, {"not asked for", "right"}} {
+		m.FetchKey = func(context.Context) (string, error) { return c.sent, nil }
+		err := m.Apply(t.Context(), i)
+		if saved, _ := atomicfile.ReadText(filepath.Join(m.KeyDir, UnitName(at, "secret"))); saved != c.saved || (err != nil) != (saved == "") {
+			t.Errorf("%s: saved %q, %v", c.sent, saved, err)
+		}
+	}
+}

@@ -38,6 +38,19 @@ type Prober struct {
 	calls wait.Calls // of Probe, by path
 	mu    sync.Mutex
 	last  map[string]converge.MountHealth // the last results, by path
+
+	kernel sync.Once
+	unsafe error // from Kernel.CheckRootSquash
+}
+
+// remark returns what is unsafe about a mount that works, or "".
+func (p *Prober) remark(m Mount) string {
+	if m.squashesRoot() {
+		if p.kernel.Do(func() { p.unsafe = Kernel("").CheckRootSquash() }); p.unsafe != nil {
+			return p.unsafe.Error()
+		}
+	}
+	return ""
 }
 
 // Check returns the health of the mounts, in their order, within little more than the limit.
@@ -77,7 +90,7 @@ func (p *Prober) Check(ctx context.Context, mounts []Mount) []converge.MountHeal
 			})
 			switch {
 			case err == nil:
-				found[i].State, found[i].Error = converge.MountOK, ""
+				found[i].State, found[i].Error = converge.MountOK, p.remark(m)
 			case errors.Is(err, wait.ErrHangs), errors.Is(ctx.Err(), context.DeadlineExceeded):
 				found[i].State, found[i].Error = converge.MountHung, ""
 			default:

@@ -42,6 +42,8 @@ type Mounter struct {
 	Try func(ctx context.Context, m Mount) error
 	// Admit, unless nil, can refuse a share before it is mounted for the first time.
 	Admit func(ctx context.Context, m Mount) error
+	// FetchKey asks the manager for the secret of its Ceph key.
+	FetchKey func(ctx context.Context) (string, error)
 	// Health returns the health of a mount, see Prober.
 	Health func(ctx context.Context, m Mount) converge.MountHealth
 	// Mounted, unless nil, is called after Apply has mounted a share.
@@ -64,6 +66,9 @@ func (m *Mounter) begin(item converge.Item) (*mounting, error) {
 		return nil, err
 	}
 	g := &mounting{Mounter: m, Mount: mount}
+	if saved, _ := atomicfile.ReadText(g.keyFile()); keyDigest(saved) == g.ManagerKey {
+		g.Ceph.Secret = saved
+	}
 	return g, g.readMounts()
 }
 
@@ -122,6 +127,10 @@ func (g *mounting) file(suffix string) string {
 
 func (g *mounting) keyFile() string { return filepath.Join(g.KeyDir, UnitName(g.Path, "secret")) }
 
+func (g *mounting) lacksKey() bool {
+	return g.ManagerKey != "" && keyDigest(g.Ceph.Secret) != g.ManagerKey
+}
+
 // ours reports whether iwx wrote the mount unit.
 func (g *mounting) ours() bool {
 	text, err := atomicfile.ReadText(g.file("mount"))
@@ -134,7 +143,7 @@ func (g *mounting) hasUnits() bool {
 	automount, err2 := atomicfile.ReadText(g.file("automount"))
 	_, err3 := os.Lstat(filepath.Join(g.UnitDir, "remote-fs.target.wants", UnitName(g.Path, "automount")))
 	secret, _ := atomicfile.ReadText(g.keyFile())
-	return errors.Join(err, err2, err3) == nil && automount == automountUnit(g.Path) && secret == g.Ceph.Secret &&
+	return errors.Join(err, err2, err3) == nil && automount == automountUnit(g.Path) && secret == g.Ceph.Secret && !g.lacksKey() &&
 		strings.TrimSuffix(mount, madeNote) == mountUnit(g.Mount, g.keyFile())
 }
 
@@ -230,6 +239,14 @@ func (g *mounting) apply(ctx context.Context) error {
 	}
 	if err := g.obstacle(); err != nil {
 		return err
+	}
+	if g.lacksKey() {
+		var err error
+		if g.Ceph.Secret, err = g.FetchKey(ctx); err != nil {
+			return fmt.Errorf("fetch the manager's Ceph key: %w", err)
+		} else if g.lacksKey() {
+			return errors.New("the Ceph key that the manager sent does not match this server's profile")
+		}
 	}
 	if g.Admit != nil && !g.ours() {
 		if err := g.Admit(ctx, g.Mount); err != nil {

@@ -2,6 +2,7 @@ package nfs
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -34,7 +35,14 @@ type Mount struct {
 	Options     string  `json:"options,omitempty"` // the administrator's, which replace the defaults of the same name
 	Delegations bool    `json:"delegations,omitempty"`
 	Ceph        CephKey `json:"ceph,omitzero"` // the zero value means NFS
+
+	// ManagerKey is the digest of Ceph.Secret if that is the manager's. The standby's profile has only the digest.
+	ManagerKey string `json:"manager_key,omitempty"`
 }
+
+func keyDigest(secret string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(secret))) }
+
+func (m Mount) squashesRoot() bool { return m.isCeph() && m.ManagerKey == "" }
 
 // Mounts returns the mounts of the shares from storage.Server. privileged chooses the key for CephFS.
 func Mounts(storage conf.Storage, privileged bool) (list []Mount, err error) {
@@ -42,6 +50,9 @@ func Mounts(storage conf.Storage, privileged bool) (list []Mount, err error) {
 	if storage.IsCeph() {
 		if m.Ceph, err = ReadCephKey(map[bool]string{true: storage.CephKey, false: storage.CephNodeKey}[privileged]); err != nil {
 			return nil, err
+		}
+		if privileged {
+			m.ManagerKey = keyDigest(m.Ceph.Secret)
 		}
 	}
 	for _, share := range storage.Shares {

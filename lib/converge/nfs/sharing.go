@@ -44,9 +44,10 @@ const SharingLimit = time.Minute
 type Sharing struct {
 	Command Command
 	Dir     string // for the mount points
+	Kernel  Kernel
 }
 
-// WriteService is the name of Sharing.Write in the servers' channels. It answers with the text of the error.
+// WriteService is the name of Sharing.WriteOnNode in the servers' channels. It answers with the text of the error.
 const WriteService = "storage-test"
 
 // WriteRequest asks for the writer's part of a test.
@@ -84,11 +85,27 @@ func (s Sharing) Write(ctx context.Context, r WriteRequest) error {
 	})
 }
 
+// WriteOnNode is like Write, but first checks that this node can safely keep using the mount.
+func (s Sharing) WriteOnNode(ctx context.Context, r WriteRequest) error {
+	if err := s.checkKernel(ctx, r.Mount); err != nil {
+		return err
+	}
+	return s.Write(ctx, r)
+}
+
+func (s Sharing) checkKernel(ctx context.Context, m Mount) error {
+	if !m.squashesRoot() {
+		return nil
+	}
+	_, _ = s.Command(ctx, "modprobe", "ceph") // If this fails, the version decides.
+	return s.Kernel.admit()
+}
+
 // FromNewNode takes both parts on a node that joins, since an NFS server can treat each address differently. It fails
 // only if the share is unsafe, and passes one that the manager has never tested.
 func (s Sharing) FromNewNode(ctx context.Context, m Mount) error {
 	if m.isCeph() {
-		return nil // Ceph goes by the key, which the manager has tested.
+		return s.checkKernel(ctx, m) // Ceph goes by the key, which the manager has tested.
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*TryLimit) // A slow server must not keep the node from mounting it.
 	defer cancel()

@@ -89,6 +89,7 @@ func tryAt(ctx context.Context, command Command, dir string, m Mount, access str
 	}
 	if exit, _ := errors.AsType[*exec.ExitError](err); exit != nil && m.isCeph() {
 		err = fmt.Errorf("client.%s is refused, or Ceph is not responding: %s", m.Ceph.Name, cmp.Or(lastLine(exit.Stderr), exit.Error()))
+		err = cmp.Or(Kernel("").checkKey(m.Ceph), err)
 	}
 	if err != nil {
 		return errors.Join(fault.WithStderr(err), os.Remove(point))

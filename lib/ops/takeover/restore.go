@@ -122,7 +122,7 @@ func (r *restore) checkHost() error {
 	if err != nil {
 		return err
 	}
-	s.QuorumIP, s.Port, s.AddsIP = quorum.Addr(), quorum.Port(), held.Quorum
+	s.QuorumIP, s.Port, s.AddsIP, s.Restores = quorum.Addr(), quorum.Port(), held.Quorum, true
 	err = r.RequireChecks(s, r.known.Ignore)
 	if err == nil && r.backup.hasOwnSettings(r.Host) {
 		r.Warnf("the manager had no iwx.toml and used the defaults; this server's %s stays in effect", r.Paths.Config)
