@@ -289,7 +289,7 @@ func (i *Inspector) homes(ctx context.Context, r *site.Report, specs []site.Spec
 	for _, health := range Health(ctx, desired.Document, i.Now) {
 		if health.State != converge.MountOK {
 			sick = append(sick, health.Path)
-			r.Add(site.Drift{Description: fmt.Sprintf("the share with the homes, %s, is %s", health.Path, health.State), NotFixedBySync: true})
+			r.Add(site.Drift{Description: fmt.Sprintf("the share with the homes, %s, is %s", health.Path, health.State), NotFixedBySync: true, Share: true})
 		}
 	}
 	var sites []*site.Site

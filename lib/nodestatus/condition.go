@@ -104,9 +104,8 @@ func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition
 			Hint:   "list the entries that ran twice: iwx-queue history --node {node}; the usual causes are a restored server snapshot or a copied state",
 		})
 	}
-	list = append(list, profileConditions(n.Profile())...)
-	list = append(list, Storage(n.Status.Mounts)...)
-	list = append(list, Sites(n.Status.Sites, true)...)
+	list = slices.Concat(list, profileConditions(n.Profile()), Storage(n.Status.Mounts), Sites(n.Status.Sites, true))
+	noteProgress(n, list)
 	if n.Status.Panics != nil {
 		list = append(list, panicCondition(*n.Status.Panics, now))
 	}
@@ -418,6 +417,8 @@ func Sites(r *site.Report, onManager bool) (list []condition.Condition) {
 	addDrift := func(f site.Drift) {
 		c := condition.Condition{Kind: condition.KindSites, Item: f.Domain, State: "drifted", Severity: condition.Failed, Detail: f.Description, Hint: sync}
 		switch {
+		case f.Share:
+			c.Hint = "the sites on {nodes} are checked again as soon as the share is back"
 		case f.Foreign:
 			c.Hint = "an account on {node} conflicts with the site's user: rename it or change its ID, then run on the manager: iwx-site sync {nodes}"
 		case f.All:

@@ -100,6 +100,7 @@ type Drift struct {
 	NotFixedBySync bool   `json:"stays,omitempty"`   // iwx-site sync does not repair it on this server
 	All            bool   `json:"all,omitempty"`     // iwx-site sync --all repairs it: only the manager makes homes
 	Foreign        bool   `json:"foreign,omitempty"` // iwx-site sync fails: the account belongs to somebody else
+	Share          bool   `json:"share,omitempty"`   // it ends when the share is mounted again
 }
 
 // Add adds a drift, or counts it if there are too many.

@@ -433,3 +433,23 @@ func TestFetchedKey(t *testing.T) {
 		}
 	}
 }
+
+// TestRemountedByVisitor checks that a new mount, which the automount has made meanwhile, does not count as the old one.
+func TestRemountedByVisitor(t *testing.T) {
+	m, p := mounter(t)
+	i := item(t, "192.0.2.10", filepath.Join(t.TempDir(), "iwx"))
+	if err := m.Apply(t.Context(), i); err != nil {
+		t.Fatal(err)
+	}
+	p.forgot = true
+	m.Systemctl = func(ctx context.Context, verb string, units ...string) error {
+		if verb == "stop" {
+			p.forgot, verb = false, "start"
+		}
+		return p.systemctl(ctx, verb, units...)
+	}
+	if err := m.Apply(t.Context(), i); err != nil {
+		t.Fatal(err)
+	}
+	check(t, m, i, "")
+}

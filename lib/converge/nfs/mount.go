@@ -255,7 +255,8 @@ func (g *mounting) apply(ctx context.Context) error {
 	}
 	// Unmount a former source, or a mount with a stale file handle.
 	if len(g.here) > 0 && IsShare(g.here[0]) && (!g.mounted() || g.needsRemount(ctx)) {
-		if err := g.unmount(ctx, g.here[0].Source); err != nil {
+		// A visitor's request may trigger the new mount as soon as the stale one is gone.
+		if err := g.unmount(ctx, g.here[0].Source); err != nil && (!g.mounted() || g.Health(ctx, g.Mount).State != converge.MountOK) {
 			return err
 		}
 	}
@@ -311,7 +312,9 @@ func (g *mounting) unmount(ctx context.Context, source string) error {
 	if g.here[0].Type == "ceph" {
 		present.Ceph.Name = "any"
 	}
+	remains := fmt.Errorf("%s is in use, so %s stays mounted; to see what is using it: fuser -vm %s", g.Path, source, g.Path)
 	if h := g.Health(ctx, present); h.State == converge.MountHung || h.Stale() {
+		remains = fmt.Errorf("detaching the old mount of %s is still in progress", source) // Open files do not prevent it.
 		if err := atomicfile.Write(g.file("mount"), []byte(mountUnit(present, g.keyFile())+forcedUnmount+g.made()), 0o644); err != nil {
 			return err
 		}
@@ -327,7 +330,7 @@ func (g *mounting) unmount(ctx context.Context, source string) error {
 		return err
 	}
 	if len(g.here) > 0 && IsShare(g.here[0]) {
-		return errors.Join(fmt.Errorf("%s is in use, so %s stays mounted; to see what is using it: fuser -vm %s", g.Path, source, g.Path), stopErr)
+		return errors.Join(remains, stopErr)
 	}
 	return nil
 }
