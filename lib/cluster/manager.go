@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"iwx/lib/cluster/failover"
 	"iwx/lib/converge"
 	"iwx/lib/lb/health"
 	"iwx/lib/mail"
@@ -113,6 +114,9 @@ type Manager struct {
 	// none, or to the manager's side of a switch. It refuses other nodes. nil: there is no standby.
 	Mirror func(ctx context.Context, id string, req *MirrorRequest) (*os.File, error)
 
+	// Health is the daemon's last diagnosis of this server.
+	Health atomic.Pointer[failover.Health]
+
 	// Channel returns a connection that becomes the node's channel. nil: there are none.
 	Channel func(id string) (*os.File, error)
 
@@ -163,7 +167,10 @@ func (m *Manager) Hello(_ context.Context, id string) (*Hello, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Hello{Cluster: m.Identity.ClusterName, Name: n.Name, Head: v.head.Seq, Orders: n.Orders, Time: m.Now().UnixMilli(), Challenge: m.presence(id).nextChallenge()}, nil
+	return &Hello{
+		Cluster: m.Identity.ClusterName, Name: n.Name, Head: v.head.Seq, Orders: n.Orders, Time: m.Now().UnixMilli(),
+		Challenge: m.presence(id).nextChallenge(), Health: m.Health.Load(),
+	}, nil
 }
 
 // Report saves a node's status and its attempts. It refuses an invalid report, and ignores

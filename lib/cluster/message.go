@@ -512,6 +512,8 @@ type Hello struct {
 	Time    int64  `json:"time"`
 
 	Challenge string `json:"challenge,omitempty"` // for the node's next proof
+
+	Health *failover.Health `json:"health,omitempty"`
 }
 
 // Refusal is the body of every answer that is not 200. A client returns it as an error.

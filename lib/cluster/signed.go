@@ -24,7 +24,7 @@ import (
 //
 // Other answers do no harm unsigned:
 //
-//	Hello            shown to people
+//	Hello            shown to people; it can make promote fence the manager, but so can silence
 //	CAAnswer         the token has the pin of the CA
 //	SiteCertificate  the entry of the log has its digest
 //	a backup         the profile has its digest

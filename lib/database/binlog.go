@@ -92,7 +92,7 @@ func (s *Server) unapplied(ctx context.Context, status map[string]string) (place
 			if !covers(own["gtid_slave_pos"], gtid) {
 				places = append(places, []string{filepath.Base(log), fmt.Sprint(offset)})
 			}
-		})
+		}, func([]string) {})
 		if errors.Is(err, errEncrypted) { // The saved position is all there is.
 			return [][]string{{status["Relay_Log_File"], status["Relay_Log_Pos"]}}, nil
 		} else if err != nil {
@@ -106,8 +106,8 @@ func (s *Server) unapplied(ctx context.Context, status map[string]string) (place
 var errEncrypted = errors.New("the log is encrypted")
 
 // readGTIDs calls found for each transaction in a log, and returns where its last whole event ends. SHOW RELAYLOG EVENTS
-// would refuse a log that a crash has cut short.
-func readGTIDs(path string, found func(gtid string, offset int64)) (end int64, err error) {
+// would refuse a log that a crash has cut short. It calls listed with the position at which the log begins.
+func readGTIDs(path string, found func(gtid string, offset int64), listed func([]string)) (end int64, err error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return 0, err
@@ -128,7 +128,15 @@ func readGTIDs(path string, found func(gtid string, offset int64)) (end int64, e
 			return 0, errEncrypted
 		case gtidEvent: // The sequence number and the domain follow the header.
 			if event, err = in.Peek(headerSize + 12); err == nil {
-				found(fmt.Sprintf("%d-0-%d", order.Uint32(event[headerSize+8:]), order.Uint64(event[headerSize:])), end)
+				found(fmt.Sprintf("%d-%d-%d", order.Uint32(event[headerSize+8:]), order.Uint32(event[5:]), order.Uint64(event[headerSize:])), end)
+			}
+		case gtidListEvent: // A count follows the header, and then the domain, server and sequence number of each.
+			if event, err := in.Peek(max(size, headerSize+4)); err == nil {
+				var list []string
+				for rest := event[headerSize+4:]; len(rest) >= 16; rest = rest[16:] {
+					list = append(list, fmt.Sprintf("%d-%d-%d", order.Uint32(rest), order.Uint32(rest[4:]), order.Uint64(rest[8:])))
+				}
+				listed(list)
 			}
 		}
 	}

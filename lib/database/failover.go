@@ -128,12 +128,6 @@ func OnManager(ctx context.Context, here *local.Server) (bool, error) {
 	return where == atQuorum, err
 }
 
-// IsDown reports whether no MariaDB runs on this server. One that is slow or refuses root is not down.
-func IsDown(ctx context.Context, here *local.Server) bool {
-	_, err := atSocket(here).query(ctx, "DO 1")
-	return errors.Is(err, errAbsent)
-}
-
 // Retire prepares the MariaDB of a replaced manager for a first copy. It dumps each database into dir, and marks it
 // as incomplete, so that the first copy replaces it. That includes databases that are marked already: an interrupted
 // restore leaves the same mark, and no dump. Repeating it is safe.

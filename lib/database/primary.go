@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"iwx/lib/cluster/failover"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -82,6 +83,9 @@ type primaryInfo struct {
 	Logs      []binlog `json:"logs,omitempty"`
 	Crash     string   `json:"crash,omitempty"` // see lastCrash
 	Exact     bool     `json:"exact,omitempty"` // see record
+
+	Broken *failover.LogEnd `json:"broken,omitempty"` // comes with the error if MariaDB is dead or frozen
+	Sealed bool             `json:"sealed,omitempty"` // see Seal
 }
 
 // locate returns where database.server runs, seen from the manager here, and its address.
@@ -187,15 +191,23 @@ func describe(ctx context.Context, here *local.Server) (info primaryInfo, err er
 	}
 	info.Address = at.String()
 	_, info.Port = here.Config.Database.Endpoint()
-	s := atSocket(here)
+	s, db := atSocket(here), ReplicaOf(here)
+	if db.IsBroken(ctx) {
+		info.Sealed, info.Broken = db.Held() && db.WasKilled(), new(db.LogEnd())
+		if serverIn(db.Directory()) == 0 {
+			return info, s.notRunningError()
+		}
+		return info, fault.Hint(fault.New(fault.Busy, "%s is not responding", s), "on that server: systemctl status mariadb")
+	}
 	_ = s.markEvents(ctx) // this comes before the position, for a switchover; Lead reports errors
 	if info.Settings, err = s.settings(ctx); err != nil {
 		return info, err
 	}
+	db.rememberPaths(info.Settings)
 	if err := s.optionsError(info.Settings.missingOptions(info.Port)); err != nil {
 		return info, err
 	}
-	info.Format, info.Crash, info.Exact = info.Settings.format(), lastCrash(info.Settings), ReplicaOf(here).read().Exact
+	info.Format, info.Crash, info.Exact = info.Settings.format(), lastCrash(info.Settings), db.read().Exact
 	rows, listErr := s.query(ctx, "SHOW DATABASES")
 	info.Databases = lists.Map(rows, func(row string) string { return columns(row)[0] })
 	info.Logs, err = s.binlogs(ctx, info.Settings)

@@ -31,6 +31,7 @@ type record struct {
 	Exact      bool   `json:"exact,omitempty"`       // the data has not passed through dumps
 	Crash      string `json:"crash,omitempty"`       // the primary's last one before the copy
 	HandedOver bool   `json:"handed_over,omitempty"` // this was the primary until a switchover
+	Killed     bool   `json:"killed,omitempty"`      // see Seal
 	Ahead      bool   `json:"ahead,omitempty"`       // the primary has lost transactions, and may reuse their numbers
 
 	Own       variables `json:"own,omitempty"` // these four are from the last check, in case MariaDB cannot start

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/failover"
 	"iwx/lib/local"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
@@ -31,11 +32,17 @@ type Replica struct {
 	rooted                          bool   // with a root directory of its own, no address moves to this server
 	unit, options, record, received string // MariaDB's unit, and the paths of the option file, record and progress
 	cluster                         string // its ID
+
+	logEnd     failover.LogEnd // the last result of LogEnd
+	logVersion string
 }
 
 // ReplicaOf returns the MariaDB of this server. It does not connect to it.
 func ReplicaOf(here *local.Server) *Replica {
-	return &Replica{atSocket(here), here.Sandboxed(), host.FamilyOf(here.Root).Unit(host.MariaDBServer), host.StandbyOptions(here.Root), here.Replica, here.Received, here.Identity.ClusterID}
+	return &Replica{
+		server: atSocket(here), rooted: here.Sandboxed(), unit: host.FamilyOf(here.Root).Unit(host.MariaDBServer),
+		options: host.StandbyOptions(here.Root), record: here.Replica, received: here.Received, cluster: here.Identity.ClusterID,
+	}
 }
 
 // Times of a replica.
@@ -75,7 +82,7 @@ func AskPrimary(open func(share string) (io.ReadWriteCloser, error)) (*Primary, 
 func (p *Primary) SurvivesTakeover() bool { return p.Place == atOwnAddress }
 
 // ReadOnly reports whether it refuses the writes of sites.
-func (p *Primary) ReadOnly() bool { return p.Settings["read_only"] == "ON" }
+func (p *Primary) ReadOnly() bool { return p.Settings["read_only"] == "ON" || p.Sealed }
 
 // KeepOptions are the arguments of Keep.
 type KeepOptions struct {
@@ -161,6 +168,10 @@ func because(reason, err error) error {
 // reports that it has. The error says why the replica cannot take the primary's place. It can come with
 // current, if only settings are missing.
 func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (current bool, err error) {
+	if p.Broken != nil {
+		err := r.HasAll(ctx, *p.Broken, limit)
+		return err == nil, err
+	}
 	s := r.server
 	own, err := s.settings(ctx)
 	status, statusErr := s.replicaStatus(ctx)

@@ -79,6 +79,12 @@ func (c *Cluster) ManagerFailover() failover.Spec {
 	return failover.Spec{Ring: ring, Role: failover.Manager, Port: uint16(c.Config.Standby.FailoverPort)}
 }
 
+// ReplacesBroken reports whether automatic failover is armed for a broken manager too.
+func (c *Cluster) ReplacesBroken() bool {
+	spec := c.ManagerFailover()
+	return c.Failover.Broken && c.HasStandby() && spec.Armed()
+}
+
 // Floating returns the addresses that move with the manager's role: the quorum IP and the virtual IPs.
 func (c *Cluster) Floating() (list []netip.Addr) {
 	list = lists.Map(c.Identity.ManagerAddresses(), netip.AddrPort.Addr)

@@ -170,7 +170,8 @@ func (n *nodeDaemon) alerts() *alerts {
 // conditions returns the problems that a node reports itself.
 func (n *nodeDaemon) conditions(ctx context.Context) (list []condition.Condition, drained func(string) bool, err error) {
 	decision := n.sentry.current().Decision
-	if decision.State == failover.Refused {
+	health := n.sentry.health() // A broken manager adds the refusal to its own alert, unless it cannot record reports.
+	if decision.State == failover.Refused && (!n.sentry.view().Answers || health.ReadOnly) {
 		list = append(list, condition.Condition{Kind: condition.KindFailover, State: string(decision.State), Severity: condition.Failed, Detail: decision.Reason, Hint: decision.Hint})
 	}
 	contact, err := n.Store.Contact(ctx)

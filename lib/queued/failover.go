@@ -46,7 +46,7 @@ type sentry struct {
 }
 
 func (n *nodeDaemon) newSentry() *sentry {
-	s := &sentry{nodeDaemon: n}
+	s := &sentry{nodeDaemon: n, report: failover.Report{Health: true}}
 	s.report.Corosync = failover.ProblemOf(failover.Corosync{Root: n.Root}.Usable())
 	return s
 }
@@ -79,6 +79,14 @@ func (s *sentry) view() failover.Testimony {
 		return o.Testify(failover.Ask)
 	}
 	return failover.Testimony{}
+}
+
+// health returns what the manager has just reported about itself.
+func (s *sentry) health() failover.Health {
+	if o := s.observer.Load(); o != nil {
+		return o.Observed().Current(job.Clock())
+	}
+	return failover.Health{}
 }
 
 // run follows the profile until ctx ends, and watches the manager while this node is in a ring.
@@ -199,11 +207,15 @@ func (d *decider) decide(ctx context.Context) error {
 	if spec.RingID() != d.saved.Ring || !d.observer.Load().Probed() {
 		return nil
 	}
-	f := failover.Facts{Delay: spec.Delay, Answers: view.Answers, Away: view.Away, Trying: d.trying.Load()}
+	f := failover.Facts{Delay: spec.Delay, Answers: view.Answers, Away: view.Away, Trying: d.trying.Load(), Health: d.health()}
+	works := f.Answers && f.Health.Fault == ""
 	f.Paused = wait.Left(spec.PausedUntil, failover.MaxPause, now)+wait.Left(failover.LocalPause(d.Run), failover.MaxPause, now) > 0
 	pause := map[failover.State]time.Duration{failover.Ready: checkSeldom, failover.NotReady: checkOften, failover.Paused: checkOften, failover.Refused: checkOften}[d.saved.Decision.State]
 	outage := d.observer.Load().Observed().Outage
-	if outage.First == d.outage.First && f.Answers == d.facts.Answers && f.Paused == d.facts.Paused && job.Clock()-d.facts.Now < pause {
+	if f.Answers && !works {
+		pause = checkOften
+	}
+	if outage.First == d.outage.First && f.Health == d.facts.Health && f.Answers == d.facts.Answers && f.Paused == d.facts.Paused && job.Clock()-d.facts.Now < pause {
 		if f.Answers {
 			d.saved.Memory.Heard = job.Clock() - view.Silence
 		}
@@ -217,7 +229,7 @@ func (d *decider) decide(ctx context.Context) error {
 	f.Witness, _ = spec.Call(ctx, failover.Witness, request)
 	f.Now, d.outage = job.Clock(), outage
 	memory, decision := failover.Decide(d.saved.Memory, f)
-	if decision.State == failover.Ready || decision.State == failover.Promote { // only then is it worth asking MariaDB
+	if decision.State == failover.Ready || decision.State == failover.Promote || f.Answers && !works && !f.Trying { // only then is it worth asking MariaDB
 		f.Unfit = failover.ProblemOf(d.checkFit(ctx, &spec, f.Answers, memory.Heard))
 		if report := d.current(); f.Answers { // the test cannot be repeated once the manager is lost; the fence decides then
 			if d.saved.Unfit = f.Unfit; report.Tested == "" && spec.Fence.Check() == nil {
@@ -225,7 +237,11 @@ func (d *decider) decide(ctx context.Context) error {
 			}
 			f.Unfit = cmp.Or(report.Fence, f.Unfit)
 		}
-		f.Unfit = cmp.Or(f.Unfit, d.saved.Unfit) // a replica that had lost touch looks like any other now
+		f.Unfit = cmp.Or(f.Unfit, d.saved.Unfit)                         // a replica that had lost touch looks like any other now
+		if f.Answers && f.Health.Lasting && f.Health.Veto.Reason == "" { // The manager's log says more than the replica's connection.
+			f.Unfit = failover.ProblemOf(d.checkSuccessor(ctx, f.Health))
+			f.Unfit, d.saved.Unfit = cmp.Or(f.Unfit, d.current().Fence), cmp.Or(f.Unfit, d.saved.Unfit)
+		}
 		memory, decision = failover.Commit(d.saved.Memory, f, spec.Caller(ctx))
 	}
 	if ctx.Err() != nil {
@@ -234,7 +250,7 @@ func (d *decider) decide(ctx context.Context) error {
 	if decision.State == failover.Ready && outage.Covers(d.saved.Connected, memory.Heard) {
 		decision.Reason += "; the replica was connected until the manager's MariaDB stopped"
 	}
-	decision = d.act(ctx, &spec, decision, f.Answers)
+	decision = d.act(ctx, &spec, decision, works)
 	if decision != d.saved.Decision {
 		d.log.Info("automatic failover: "+string(decision.State), "reason", decision.Reason)
 	}
@@ -266,8 +282,18 @@ func (d *decider) checkFit(ctx context.Context, spec *failover.Spec, answers boo
 	return cmp.Or(takeover.CheckFit(d.Server, *mirror, now.Add(heard-clock), now), err)
 }
 
+// checkSuccessor fails unless this server could replace a broken manager without losing anything.
+func (d *decider) checkSuccessor(ctx context.Context, h failover.Health) error {
+	mirror := standby.Of(d.keeper.Desired())
+	contact, err := d.Store.Contact(ctx)
+	if err != nil || mirror == nil {
+		return cmp.Or(err, fault.New(fault.Failed, "this server is no longer the standby"))
+	}
+	return cmp.Or(takeover.CheckSuccessor(ctx, d.Server, *mirror, h.Log, checkOften), takeover.CheckFit(d.Server, *mirror, contact.AnsweredAt, d.ctx.Now()))
+}
+
 // act starts a failover, or follows one that was started. It returns the decision to report.
-func (d *decider) act(ctx context.Context, spec *failover.Spec, decision failover.Decision, answers bool) failover.Decision {
+func (d *decider) act(ctx context.Context, spec *failover.Spec, decision failover.Decision, works bool) failover.Decision {
 	refused := func(err error) failover.Decision {
 		return failover.Decision{State: failover.Refused, Problem: failover.Problem{Reason: failover.ProblemOf(err).Reason, Hint: failover.ByHand}}
 	}
@@ -300,7 +326,7 @@ func (d *decider) act(ctx context.Context, spec *failover.Spec, decision failove
 		return decision
 	case running || ctx.Err() != nil:
 		return failover.Decision{State: failover.Running, Problem: failover.Problem{Reason: "see journalctl -u iwx-failover"}}
-	case answers:
+	case works:
 		_ = atomicfile.Remove(d.Paths.Failover)
 		return decision
 	case err != nil:
@@ -323,25 +349,30 @@ func (m *managerDaemon) announce(ctx context.Context, request failover.Request) 
 	return all
 }
 
-// announceDatabase tells the standby whether this manager's MariaDB runs; see failover.Outage.
-func (m *managerDaemon) announceDatabase(ctx context.Context) error {
-	return m.repeat(ctx, "cannot check whether MariaDB runs", func(error) time.Duration { return databaseCheck }, func(ctx context.Context) error {
-		spec, request := failover.Of(m.keeper.Desired()), failover.DatabaseUp
-		if !spec.Armed() {
+// monitor runs a takeover.Monitor until ctx ends.
+func (m *managerDaemon) monitor(ctx context.Context) error {
+	monitor := takeover.OpenMonitor(m.Server)
+	pause := func(error) time.Duration {
+		if monitor.Automatic && monitor.Health.Fault != "" {
+			return probeEvery
+		}
+		return databaseCheck
+	}
+	return m.repeat(ctx, "cannot check this manager's health", pause, func(ctx context.Context) error {
+		if m.switching.Load() || m.ended.Load() != nil {
 			return nil
 		}
-		here, err := m.currentServer(ctx)
-		if err != nil {
-			return err
+		here, before := m.current(), monitor.Health
+		here.Identity = m.rules.CurrentIdentity()
+		used, err := database.OnManager(ctx, here)
+		if c := m.read.Load(); c != nil && err == nil {
+			monitor.Follow(c, used)
 		}
-		if used, err := database.OnManager(ctx, here); !used {
-			return err
+		err = monitor.Check(ctx, m.log)
+		if m.rules.Health.Store(new(monitor.Health)); before.Sealed && !monitor.Health.Sealed {
+			m.allowWrites(ctx)
 		}
-		if database.IsDown(ctx, here) {
-			request = failover.DatabaseDown
-		}
-		_, _ = spec.Call(ctx, failover.Standby, request) // the status reports an unreachable standby
-		return nil
+		return err
 	})
 }
 

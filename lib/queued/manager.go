@@ -30,6 +30,7 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/balancer/control"
 	"iwx/lib/ops/setup/feature"
+	"iwx/lib/ops/takeover"
 	"iwx/lib/queue"
 	"iwx/lib/site/job"
 	"iwx/lib/state"
@@ -123,6 +124,7 @@ func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 		Profiles: m.profiles, OpenBackup: desired.Shelf(d.Server).Open,
 		SiteCertificate: d.Store.SiteCertificate, MailDirectory: d.Store.Mail, Mirror: m.mirror,
 	}
+	m.rules.Health.Store(&takeover.OpenMonitor(d.Server).Health)
 	m.rules.Guard = &guard.Service{Now: c.Now, Log: d.log, IsNode: m.rules.MemberAt, WebmailKey: func() string { return d.config.Load().Mail.WebmailKey }}
 
 	// Pass the state of a node's listening sockets on to iwx-lb daemon, if that runs. That delays the
@@ -243,7 +245,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 		daemon.Member{Name: "first backup", Run: m.firstBackup},
 		daemon.Member{Name: "another manager", Run: m.watchReplaced},
 		daemon.Member{Name: "primary", Run: m.keepPrimary},
-		daemon.Member{Name: "database", Run: m.announceDatabase},
+		daemon.Member{Name: "health", Run: m.monitor},
 		daemon.Member{Name: "shutdown", Run: m.announceShutdown},
 		daemon.Member{Name: "alerts", Run: m.alerts().run},
 		daemon.Member{Name: "self-test", Run: func(ctx context.Context) error { return m.testSelf(ctx, mounts.Health) }},

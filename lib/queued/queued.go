@@ -22,6 +22,7 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
+	"iwx/lib/ops/takeover"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/daemon"
@@ -37,6 +38,7 @@ func Run(c *cli.Context, once bool) error {
 	if err := local.MakeRun(host.At(c.Root)); err != nil {
 		return err
 	}
+	takeover.ReportReadOnly(c, &local.Server{Paths: host.At(c.Root)})
 	s, err := local.Open(c)
 	if err != nil && !once {
 		err = daemon.StartError(err)

@@ -54,6 +54,18 @@ func (m *managerDaemon) stopWrites(ctx context.Context) error {
 	return nil
 }
 
+// stopDatabase is stopWrites for a switchover. It seals a MariaDB that is too broken for that.
+func (m *managerDaemon) stopDatabase(ctx context.Context) error {
+	here, err := m.currentServer(ctx)
+	if err != nil {
+		return err
+	}
+	if used, _ := database.OnManager(ctx, here); used && database.ReplicaOf(here).IsBroken(ctx) {
+		return database.ReplicaOf(here).Seal(ctx, false)
+	}
+	return m.stopWrites(ctx)
+}
+
 // allowWrites undoes stopWrites. If that fails, the standby reports it.
 func (m *managerDaemon) allowWrites(ctx context.Context) {
 	_ = m.tryLogged(ctx, "cannot make MariaDB writable again", func(ctx context.Context) error {
@@ -73,6 +85,11 @@ const (
 	databaseLimit = 15 * time.Second
 )
 
+// yielding reports whether the standby is taking over, so that MariaDB must not become writable.
+func (m *managerDaemon) yielding() bool {
+	return m.switching.Load() || m.ended.Load() != nil || m.rules.Health.Load().Sealed
+}
+
 // keepPrimary keeps MariaDB running and writable, also if it was still catching up when this server took over.
 func (m *managerDaemon) keepPrimary(ctx context.Context) error {
 	db, promoted, last := database.ReplicaOf(m.Server), false, ""
@@ -81,19 +98,19 @@ func (m *managerDaemon) keepPrimary(ctx context.Context) error {
 	}
 	return m.repeat(ctx, "cannot check MariaDB", pause, func(ctx context.Context) error {
 		c := m.read.Load()
-		if c == nil || m.switching.Load() || m.ended.Load() != nil {
+		if c == nil || m.yielding() {
 			return nil
 		}
 		here, wasReplica := m.current(), false
 		here.Identity = m.rules.CurrentIdentity()
 		used, err := database.OnManager(ctx, here)
-		if used {
+		if used && !c.ReplacesBroken() { // Otherwise the monitor restarts it.
 			db.Revive(ctx, false)
 		}
 		if used && !promoted {
 			wasReplica, err = takeover.FinishReplica(ctx, here)
 		}
-		if err == nil {
+		if err == nil && !m.yielding() {
 			err = db.Lead(ctx, used && c.HasStandby())
 		}
 		if err == nil && used && !promoted {

@@ -158,7 +158,7 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 	if err := m.releaseItems(ctx, func(item converge.Item) bool { return changesFiles(item) || delayErr != nil && isVirtual(item) }); err != nil {
 		return err
 	}
-	if err := m.stopWrites(ctx); err != nil {
+	if err := m.stopDatabase(ctx); err != nil {
 		return err
 	}
 	m.countRequests(ctx)

@@ -112,6 +112,6 @@ var contents = [...]content{
 	{table: "traffic_part", measured: "counter domain day requests bytes at", why: "as traffic"},
 	{table: "traffic_server", measured: "node at", why: "as traffic"},
 	{table: "former_manager", carried: "name address fence listed"},
-	{table: "failover", carried: "id witness secret paused_until test"},
+	{table: "failover", carried: "id witness secret paused_until test broken"},
 	{table: "zones_revision", carried: "id revision"}, // the last, since triggers change it with the others
 }

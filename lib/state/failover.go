@@ -15,12 +15,15 @@ type Failover struct {
 	Secret      string
 	PausedUntil time.Time
 	Test        uint64 // counts the requests to test the fence
+	Broken      bool   // also replace a manager that answers, but is broken
 }
 
 // Failover returns them.
 func (s *Store) Failover(ctx context.Context) (Failover, error) {
-	f, err := first(getAll(ctx, s, func(f *Failover) []any { return []any{&f.Witness, &f.Secret, asTime(&f.PausedUntil), &f.Test} },
-		`SELECT witness, secret, paused_until, test FROM failover`))
+	f, err := first(getAll(ctx, s, func(f *Failover) []any {
+		return []any{&f.Witness, &f.Secret, asTime(&f.PausedUntil), &f.Test, &f.Broken}
+	},
+		`SELECT witness, secret, paused_until, test, broken FROM failover`))
 	if f == nil {
 		return Failover{}, err
 	}
@@ -29,8 +32,8 @@ func (s *Store) Failover(ctx context.Context) (Failover, error) {
 
 // SetFailover replaces them.
 func (s *Store) SetFailover(ctx context.Context, f Failover) error {
-	return s.set(ctx, `INSERT INTO failover VALUES (1, ?1, ?2, ?3, ?4) ON CONFLICT (id) DO UPDATE SET witness = ?1, secret = ?2, paused_until = ?3, test = ?4`,
-		f.Witness, f.Secret, millis(f.PausedUntil), f.Test)
+	return s.set(ctx, `INSERT INTO failover VALUES (1, ?1, ?2, ?3, ?4, ?5) ON CONFLICT (id) DO UPDATE SET witness = ?1, secret = ?2, paused_until = ?3, test = ?4, broken = ?5`,
+		f.Witness, f.Secret, millis(f.PausedUntil), f.Test, f.Broken)
 }
 
 // FormerManager is a server that the standby has replaced.

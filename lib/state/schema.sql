@@ -1,4 +1,4 @@
--- Schema 37, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 38, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -158,7 +158,8 @@ CREATE TABLE failover (
     witness TEXT NOT NULL DEFAULT '',
     secret TEXT NOT NULL DEFAULT '',
     paused_until INTEGER NOT NULL DEFAULT 0,
-    test INTEGER NOT NULL DEFAULT 0
+    test INTEGER NOT NULL DEFAULT 0,
+    broken INTEGER NOT NULL DEFAULT 0
 ) STRICT;
 
 CREATE TABLE fence (

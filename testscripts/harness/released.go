@@ -131,7 +131,7 @@ func downgrade() {
 			DROP TABLE domain_owner; DROP TABLE former_part; DROP INDEX site_account_suspended; DROP TRIGGER site_suspended_mail;
 			DROP TABLE database_pause; DROP INDEX site_query_timeout; ALTER TABLE acme_certificate DROP COLUMN history;
 			DROP TRIGGER mail_domain_added; DROP TRIGGER mail_domain_changed; DROP TRIGGER mail_domain_deleted;
-			ALTER TABLE mail_domain DROP COLUMN derived;
+			ALTER TABLE mail_domain DROP COLUMN derived; ALTER TABLE failover DROP COLUMN broken;
 			ALTER TABLE mail_domain DROP COLUMN lists; DROP TABLE mail_smart_host; PRAGMA user_version = 29`)
 		err = errors.Join(err, db.Close())
 	}

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 )
 
-// ErrDenied is the reply to Boot once a failover has begun, and to Begin if the witness cannot record that.
+// ErrDenied is the reply to Boot and Tell once a failover has begun, and to Begin if the witness cannot record that.
 var ErrDenied = errors.New("the request was denied")
 
 // Caller sends a request to the standby or the witness, as Spec.Call does.

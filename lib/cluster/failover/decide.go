@@ -1,11 +1,11 @@
-// Package failover decides when the standby replaces a lost manager without an administrator.
+// Package failover decides when the standby replaces a lost or broken manager without an administrator.
 //
 // corosync(8) runs on the manager, the standby and a third server, the witness, and says who is gone. The
 // administrator's fence command powers the manager off, and package takeover does the rest. There is no election here.
 // The manager never stops for lack of quorum, and nothing fences the standby, so a fault of this package's programs
 // or links costs the protection but causes no outage.
 //
-// Decide is pure, and has all the rules. Only the standby's daemon calls it; see lib/queued/failover.go.
+// Diagnose and Decide are pure, and have all the rules. The manager's daemon calls the first, and the standby's the second.
 package failover
 
 import (
@@ -24,7 +24,8 @@ type Facts struct {
 	Answers bool          // the manager has just answered the standby
 	Away    time.Duration // the rest of a shutdown that the manager has announced
 	Paused  bool
-	Trying  bool // a failover is under way
+	Trying  bool   // a failover is under way
+	Health  Health // the zero value unless failover is armed for a broken manager
 	Members Members
 	Witness *Testimony // nil: it does not answer
 	Unfit   Problem    // why this server cannot replace the manager: its fence, backup, mirror or replica
@@ -65,8 +66,8 @@ const (
 	Ready    State = "armed"     // the manager is alive, and a failover would work
 	NotReady State = "not ready" // it would not
 	Paused   State = "paused"
-	Waiting  State = "waiting" // the manager does not answer, but may not be lost
-	Refused  State = "refused" // it is lost, but the standby cannot take over by itself
+	Waiting  State = "waiting" // the manager is silent or broken, but may recover
+	Refused  State = "refused" // it is lost or broken, but the standby cannot take over by itself
 	Promote  State = "starting"
 	Running  State = "running"
 )
@@ -103,15 +104,26 @@ func Decide(m Memory, f Facts) (Memory, Decision) {
 		m.Gone = cmp.Or(m.Gone, f.Now)
 	}
 	if m.Looked = f.Now; f.Answers {
-		m.Heard, m.Tried = f.Now, 0
+		m.Heard = f.Now
+	}
+	var d Decision
+	switch {
+	case !f.Answers:
+		d = whileSilent(m, f)
+	case f.Health.Fault != "":
+		d = whileBroken(m, f)
+	default:
+		m.Tried = 0
 		return m, readiness(f)
 	}
-	d := whileSilent(m, f)
 	if f.Trying || d.State == Promote {
 		m.Tried = f.Now
 	}
 	return m, d
 }
+
+// started reports whether a failover is under way, or has failed less than retryAfter ago.
+func (m Memory) started(f Facts) bool { return f.Trying || m.Tried != 0 && f.Now-m.Tried < retryAfter }
 
 func decision(state State, hint, format string, args ...any) Decision {
 	return Decision{state, Problem{fmt.Sprintf(format, args...), hint}}
@@ -142,7 +154,7 @@ func readiness(f Facts) Decision {
 // whileSilent decides while the manager does not answer the standby.
 func whileSilent(m Memory, f Facts) Decision {
 	switch {
-	case f.Trying, m.Tried != 0 && f.Now-m.Tried < retryAfter:
+	case m.started(f):
 		return decision(Running, "", "a failover has been started")
 	case f.Paused:
 		return decision(Paused, "", "an administrator has paused it")

@@ -44,6 +44,16 @@ type Observed struct {
 	Heard  time.Duration `json:"heard"`
 	Away   time.Duration `json:"away"`
 	Outage Outage        `json:"outage"`
+	Health Health        `json:"health,omitzero"`
+	Told   time.Duration `json:"told,omitempty"` // when the manager has reported that
+}
+
+// Current returns the manager's health, or the zero value if its report is too old or it has fallen silent.
+func (o Observed) Current(now time.Duration) Health {
+	if now-o.Told > blind || o.Probed-o.Heard > answerLimit*2 {
+		return Health{}
+	}
+	return o.Health
 }
 
 func observedFile(run string) string { return filepath.Join(run, "failover.observed") }

@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"io"
 	"net"
@@ -25,6 +26,8 @@ import (
 //	server  a nonce
 //	client  a nonce, and a request
 //	server  a Testimony
+//
+// After the request Tell, the client sends two more in the same way: a length, and a Health in JSON.
 
 // Request is what a client wants beside the testimony.
 type Request byte
@@ -39,6 +42,7 @@ const (
 	Boot    // the manager has booted, and asks whether it may serve; earlier versions ignore this and the next two
 	Begin   // the standby is about to fence the manager
 	Abandon // the standby is not taking over
+	Tell    // the manager reports its Health; earlier versions ignore this
 )
 
 // denied is the Testimony.Away that stands for ErrDenied, since the size of the message is fixed.
@@ -68,11 +72,13 @@ type Observer struct {
 	answers             bool
 	probed, heard, away time.Duration // by Clock
 	outage              Outage
+	health              Health
+	told                time.Duration
 }
 
 // NewObserver returns an observer that continues where the previous daemon has stopped.
 func NewObserver(clock func() time.Duration, before Observed) *Observer {
-	return &Observer{Clock: clock, before: before, away: before.Away, outage: before.Outage}
+	return &Observer{Clock: clock, before: before, away: before.Away, outage: before.Outage, health: before.Health, told: before.Told}
 }
 
 // Note records the result of a probe.
@@ -97,7 +103,7 @@ func (o *Observer) Note(answers bool) {
 func (o *Observer) Observed() Observed {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return Observed{Probed: o.probed, Heard: o.heard, Away: o.away, Outage: o.outage}
+	return Observed{Probed: o.probed, Heard: o.heard, Away: o.away, Outage: o.outage, Health: o.health, Told: o.told}
 }
 
 // Probed reports whether there has been a probe.
@@ -122,6 +128,10 @@ func (o *Observer) Testify(r Request) Testimony {
 		o.away = max(o.away, now+blind) // no failover may begin while it starts to serve
 	case Begin, Abandon:
 		if o.Record(r == Begin) != nil {
+			return Testimony{Away: denied}
+		}
+	case Tell:
+		if o.Begun() {
 			return Testimony{Away: denied}
 		}
 	case Back:
@@ -154,7 +164,7 @@ func (o *Observer) Serve(ctx context.Context, l net.Listener, ring Ring) {
 		select {
 		case from <- struct{}{}:
 			running.Go(func() {
-				_ = panics.Catch(func() error { return o.answer(conn, ring.Key) }) // the client reports a failure
+				_ = panics.Catch(func() error { return o.answer(conn, ring) }) // the client reports a failure
 				<-from
 			})
 		default:
@@ -196,10 +206,10 @@ func (e *exchange) receive(size int) ([]byte, error) {
 	return data[:size], nil
 }
 
-func (o *Observer) answer(conn net.Conn, key []byte) error {
+func (o *Observer) answer(conn net.Conn, ring Ring) error {
 	defer conn.Close()
 	defer time.AfterFunc(answerLimit, func() { conn.Close() }).Stop()
-	e := &exchange{conn, key, nonce()}
+	e := &exchange{conn, ring.Key, nonce()}
 	if _, err := conn.Write(e.said); err != nil {
 		return err
 	}
@@ -208,11 +218,32 @@ func (o *Observer) answer(conn net.Conn, key []byte) error {
 		return err
 	}
 	message, _ := binary.Append(nil, binary.BigEndian, o.Testify(Request(request[nonceSize])))
-	return e.send(message)
+	fromManager := conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap() == ring.Servers[Manager-1].Address
+	if err := e.send(message); err != nil || Request(request[nonceSize]) != Tell || !fromManager {
+		return err
+	}
+	if message, err = e.receive(2); err == nil {
+		message, err = e.receive(int(binary.BigEndian.Uint16(message)))
+	}
+	var health Health
+	if err != nil || json.Unmarshal(message, &health) != nil {
+		return err
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.health, o.told = health, o.Clock()
+	return nil
 }
 
-// Call sends a request to the standby or the witness, and returns its testimony.
-func (s *Spec) Call(ctx context.Context, to Role, r Request) (*Testimony, error) {
+// Tell sends the manager's health to the standby. It returns ErrDenied if the standby is taking over.
+func (s *Spec) Tell(ctx context.Context, h Health) error {
+	text, _ := json.Marshal(h)
+	_, err := s.Call(ctx, Standby, Tell, binary.BigEndian.AppendUint16(nil, uint16(len(text))), text)
+	return err
+}
+
+// Call sends a request to the standby or the witness, and returns its testimony. It then sends any further messages.
+func (s *Spec) Call(ctx context.Context, to Role, r Request, more ...[]byte) (*Testimony, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerLimit)
 	defer cancel()
 	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: s.At(s.Role).Addr().AsSlice()}}
@@ -232,6 +263,9 @@ func (s *Spec) Call(ctx context.Context, to Role, r Request) (*Testimony, error)
 	message, err := e.receive(binary.Size(t))
 	if err == nil {
 		_, err = binary.Decode(message, binary.BigEndian, t)
+	}
+	for _, message := range more {
+		_ = e.send(message) // An earlier version has closed the connection.
 	}
 	if err != nil || t.Away == denied {
 		return nil, cmp.Or(err, ErrDenied)

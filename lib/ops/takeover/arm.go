@@ -139,8 +139,9 @@ func (c *control) testFence() error {
 }
 
 // Arm turns automatic failover on, with the named node as the witness; "" chooses one. It checks everything first, and
-// takes it back unless the standby is ready within limit.
-func Arm(here *setup.Host, witness string, limit time.Duration) error {
+// takes it back unless the standby is ready within limit. broken says whether a broken manager is replaced too; nil keeps
+// the present choice.
+func Arm(here *setup.Host, witness string, broken *bool, limit time.Duration) error {
 	c, err := newControl(here)
 	if err != nil {
 		return err
@@ -155,10 +156,14 @@ func Arm(here *setup.Host, witness string, limit time.Duration) error {
 	if err := c.checkServers(node); err != nil {
 		return err
 	}
+	if broken = cmp.Or(broken, new(c.cluster.Failover.Broken)); *broken && !c.standby.Status.Failover.Health {
+		return fault.Hint(fault.New(fault.Failed, "the version of iwx on %s cannot replace a broken manager", c.standby.Name), "install this version of iwx on %s", c.standby.Name)
+	}
 	if err := c.testFence(); err != nil {
 		return err
 	}
 	before, armed := c.cluster.Failover, c.cluster.Failover
+	armed.Broken = *broken
 	if armed.PausedUntil = (time.Time{}); armed.Witness != node.ID {
 		armed.Witness, armed.Secret = node.ID, rand.Text()
 	}
@@ -173,6 +178,9 @@ func Arm(here *setup.Host, witness string, limit time.Duration) error {
 		return errors.Join(err, c.save(before))
 	}
 	here.Notef("automatic failover is armed: %s takes over %s after this manager is lost, with %s as the witness", c.standby.Name, human.Duration(c.Config.Standby.FailoverDelay), node.Name)
+	if armed.Broken {
+		here.Notef("it also powers this manager off and takes over if MariaDB cannot be restarted here, or a disk turns read-only")
+	}
 	if spec := c.Config.Alert; len(spec.Mail) == 0 && spec.Command == "" {
 		here.Warnf("nobody would be notified of a failover: neither alert.mail nor alert.command is set in %s", c.Paths.Config)
 	}

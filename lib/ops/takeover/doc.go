@@ -38,6 +38,9 @@
 //	merged     finish          merge.go
 //	done
 //
+// A manager whose MariaDB is dead or frozen can still hand over in a switchover. If its disk is read-only, or the takeover is
+// automatic, it is fenced in a failover instead, after the actions await seal (automatic only) and compare in broken.go.
+//
 // Promote maps each action to its method; mount is takeShares, for example. install.go has what install shares with a restore.
 //
 // In the phase standby, this server is still a node, and after a failed switchover the manager serves again. Released

@@ -69,6 +69,10 @@ func (p *promotion) findFence() (failover.Fence, error) {
 
 // announce keeps this server and the witness from clearing the old manager if that boots.
 func (p *promotion) announce() error {
+	if p.announced {
+		return nil
+	}
+	p.announced = true
 	saved, err := p.Store.Profile().Load(p.Ctx)
 	lock, lockErr := flock.Open(failover.LockFile(p.Run))
 	p.held = append(p.held, func() { lock.Close() })
@@ -90,9 +94,13 @@ func (p *promotion) fence() error {
 		return err
 	}
 	if fence.Off == "" {
-		err := p.Ask("the manager at %s is not responding. If it is still running, any further changes to its files and databases will be lost. Is it powered off or disconnected from the network?", p.Identity.Manager)
+		state := "is not responding"
+		if p.known.fencesBroken() {
+			state = "cannot hand over"
+		}
+		err := p.Ask("the manager at %s %s. If it is still running, any further changes to its files and databases will be lost. Is it powered off or disconnected from the network?", p.Identity.Manager, state)
 		if fault.CodeOf(err) == fault.Usage {
-			err = fault.Hint(fault.New(fault.Usage, "the manager at %s is not responding but may still be running, and there is no terminal to ask for confirmation", p.Identity.Manager),
+			err = fault.Hint(fault.New(fault.Usage, "the manager at %s %s but may still be running, and there is no terminal to ask for confirmation", p.Identity.Manager, state),
 				"if you are sure it is off: iwx-standby promote --fenced")
 		}
 		return err

@@ -87,7 +87,7 @@ func (p *promotion) reportLosses() {
 	default:
 		p.Notef("mail that arrived after the last copy is missing")
 	}
-	if p.known.Mirror.Databases && !p.known.Mirror.Replica.IsZero() {
+	if p.known.Mirror.Databases && !p.known.Mirror.Replica.IsZero() && !p.replica {
 		p.Notef("database writes that the old manager confirmed without this server are missing, such as any after %s; their IDs, such as order numbers, will be used again", stamp(p.known.lastHeard()))
 	}
 	if len(p.known.Spec.Shares) > 0 {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/setup"
@@ -35,6 +36,8 @@ const (
 	Probe          Action = "probe"
 	OpenBackup     Action = "open backup"
 	CheckHost      Action = "check host"
+	AwaitSeal      Action = "await seal"
+	Compare        Action = "compare"
 	Fence          Action = "fence"
 	CheckQuorum    Action = "check quorum"
 	LockMirror     Action = "lock mirror"
@@ -78,9 +81,10 @@ func refuse(hint, format string, args ...any) Step {
 type Facts struct {
 	PromoteOptions
 	Phase   Phase
-	Last    Action // the last one that this run has completed; "" at its start
-	Answers bool   // the manager answered the last request: this is a switchover
-	Missed  bool   // the manager answered in this run, and then missed a request
+	Last    Action          // the last one that this run has completed; "" at its start
+	Answers bool            // the manager answered the last request
+	Missed  bool            // the manager answered in this run, and then missed a request
+	Health  failover.Health // as the manager has reported it
 
 	Name      string // of this server
 	Manager   netip.AddrPort
@@ -110,11 +114,20 @@ func Next(f Facts) Step {
 			step(Merge, "the changes since the backup are in the nodes' logs"))
 	case f.Last == "", f.Last == LockMirror && !f.Answers: // it may have just handed over to an interrupted run
 		return step(Probe, "the manager's response decides between switchover and failover")
-	case f.Answers:
+	case f.switches():
 		return nextInSwitchover(f)
 	}
 	return nextInFailover(f)
 }
+
+// fencesBroken reports whether the manager is running, but is broken and has to be fenced. A switchover needs a disk that
+// can record it, and an administrator in case it fails.
+func (f Facts) fencesBroken() bool {
+	return f.Phase != Released && !f.Fenced && (f.Health.ReadOnly || f.Automatic && f.Health.Fault != "")
+}
+
+// switches reports whether this is a switchover.
+func (f Facts) switches() bool { return f.Answers && !f.fencesBroken() }
 
 // mustFinish reports whether stopping at this action would leave the cluster without a manager.
 func (f Facts) mustFinish(action Action) bool {
@@ -170,6 +183,12 @@ const longSilent = 24 * time.Hour
 
 func nextInFailover(f Facts) Step {
 	var steps []Step
+	if f.fencesBroken() && f.Automatic {
+		steps = append(steps, step(AwaitSeal, "a broken MariaDB could come back and confirm more writes"))
+	}
+	if f.fencesBroken() {
+		steps = append(steps, step(Compare, "the manager must stay on if it has commits that the replica lacks"))
+	}
 	if f.Phase != Released && !f.Fenced {
 		steps = append(steps, step(Fence, "an unresponsive manager may still be running"))
 	}
@@ -181,6 +200,8 @@ func nextInFailover(f Facts) Step {
 		steps = append(steps, step(UpdateMail, "mail has arrived, and UIDs have been used, since the last copy"))
 	}
 	switch {
+	case f.Last == Probe && f.fencesBroken():
+		return Step{Action: OpenBackup, Reason: "the manager is broken, so this is a failover", Warning: f.Health.Fault + ", so the manager has to be powered off"}
 	case f.Last == Probe:
 		return step(OpenBackup, "the manager is not responding, so this is a failover")
 	case f.Last == OpenBackup:
@@ -188,7 +209,7 @@ func nextInFailover(f Facts) Step {
 	case f.DryRun && f.Fenced:
 		return onlyChecks(f.Last, steps, CheckQuorum)
 	case f.DryRun: // until it is fenced, the manager may have the quorum IP
-		return onlyChecks(f.Last, nil)
+		return onlyChecks(f.Last, steps, Compare)
 	}
 	return after(f.Last, append(steps,
 		step(Prepare, "this node's log has changes that are not in the backup"),

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
 )
 
@@ -209,6 +210,30 @@ func TestNextRestore(t *testing.T) {
 		}
 		if got := strings.Join(list, ", "); got != tt.want {
 			t.Errorf("%s: %s, want %s", what, got, tt.want)
+		}
+	}
+}
+
+func TestNextWithBrokenManager(t *testing.T) {
+	dead, readOnly := failover.Health{Fault: "dead"}, failover.Health{Fault: "read-only", ReadOnly: true}
+	beforeFence := func(actions string) string { return strings.Replace(withFence, "fence", actions+", fence", 1) }
+	for _, tt := range []struct {
+		health  failover.Health
+		options PromoteOptions
+		want    string
+	}{
+		{dead, PromoteOptions{}, switchover},
+		{dead, PromoteOptions{Automatic: true}, beforeFence("await seal, compare")},
+		{readOnly, PromoteOptions{Automatic: true}, beforeFence("await seal, compare")},
+		{readOnly, PromoteOptions{}, beforeFence("compare")},
+		{readOnly, PromoteOptions{Force: true}, beforeFence("compare")},
+		{readOnly, PromoteOptions{DryRun: true}, "probe, open backup, check host, compare, describe"},
+		{readOnly, PromoteOptions{Fenced: true}, "probe, refuse"},
+	} {
+		f := healthy()
+		f.Health, f.PromoteOptions = tt.health, tt.options
+		if got, _ := play(t, f, "yy", ""); got != tt.want {
+			t.Errorf("%s, %+v: %s", tt.health.Fault, tt.options, got)
 		}
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/standby/mailcopy"
 	"iwx/lib/cluster/standby/stranded"
+	"iwx/lib/database"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
@@ -63,11 +64,13 @@ type promotion struct {
 	recovered int           // records of this node's own log that prepare has recovered
 
 	held      []func() // releases locks and connections, see unlock
+	announced bool     // see announce
 	stopped   bool     // the daemon is stopped, and must be started again after an error
 	client    *api.Client
 	recipient string            // the public half of key
 	handover  *standby.Handover // the old manager keeps its addresses until this is closed
-	replica   bool              // the databases come along in a switchover
+	replica   bool              // the replica is known to have all of the manager's commits
+	primary   *database.Primary // as of the last awaitReplica
 	databases *databases
 }
 
@@ -87,7 +90,7 @@ func Promote(here *setup.Host, o PromoteOptions) error {
 	}
 	err := run(&p.known.Last, p.next, map[Action]func() error{
 		Probe: p.probe, CheckHost: p.checkHost, Describe: p.describe, StopDaemon: p.stopDaemon, Prepare: p.prepare, Install: p.install,
-		OpenBackup: p.openNewestBackup, Fence: p.fence, CheckQuorum: p.checkSilent, UpdateMail: p.updateMail,
+		OpenBackup: p.openNewestBackup, AwaitSeal: p.awaitSeal, Compare: p.compare, Fence: p.fence, CheckQuorum: p.checkSilent, UpdateMail: p.updateMail,
 		LockMirror: p.beginSwitchover, CopyMost: p.copyMost, Rehearse: p.rehearse, CheckReplica: p.checkReplica, StopManager: p.stopManager, CopyRest: p.copyRest, Release: p.release,
 		Mount: p.takeShares, PromoteReplica: p.takeDatabases, Serve: p.serve, TakeInventory: p.takeInventory, AwaitNodes: p.awaitNodes, Merge: p.merge, Finish: p.finish, Recheck: p.recheck,
 	})
@@ -223,6 +226,9 @@ func (p *promotion) probe() (err error) {
 	if p.known.Automatic {
 		limit = briefProbe
 	}
+	if p.known.Health, err = p.reportedHealth(); err != nil || p.known.fencesBroken() {
+		return err
+	}
 	p.known.Answers, err = p.askManager(limit)
 	return err
 }
@@ -237,7 +243,10 @@ func (p *promotion) askManager(limit time.Duration) (answers bool, err error) {
 	return p.tryManager(func() error {
 		ctx, cancel := context.WithTimeout(p.Ctx, limit)
 		defer cancel()
-		_, err := client.Hello(ctx)
+		hello, err := client.Hello(ctx)
+		if err == nil && hello.Health != nil && p.known.Last == "" && !p.known.Automatic {
+			p.known.Health = *hello.Health
+		}
 		return err
 	})
 }
@@ -313,13 +322,13 @@ func (p *promotion) checkHost() (err error) {
 		return preflight.Run(p.Ctx, probes, setup.CheckLimit)
 	}
 	p.PrintWarnings(check(prereq.NameFirewall))
-	if !p.known.Answers { // a switchover looks again
+	if !p.known.switches() { // a switchover looks again
 		p.warnOfLacks(p.known.Mirror.Lacks)
 	}
-	if !p.known.Answers && p.known.Phase != Released { // before the manager is fenced
+	if !p.known.Answers && !p.known.fencesBroken() && p.known.Phase != Released { // before the manager is fenced
 		p.Warnf("%s", p.known.describeSilence())
 	}
-	if err := prereq.Err(check(prereq.NameDisk, prereq.NameRoot)); err != nil || !p.known.Answers || p.Sandboxed() {
+	if err := prereq.Err(check(prereq.NameDisk, prereq.NameRoot)); err != nil || !p.known.switches() || p.Sandboxed() {
 		return fault.Hint(err, "fix the cause, then: iwx-standby promote")
 	}
 	addresses, err := host.Addresses()
@@ -338,7 +347,7 @@ func (p *promotion) describe() error {
 	switch {
 	case p.IsManager():
 		return p.Printf("would complete the promotion of this server\n")
-	case p.known.Answers:
+	case p.known.switches():
 		if took := p.known.Mirror.Took; took > longCopy && !p.known.Force && !p.known.Mirror.Following {
 			p.Warnf("the last run of the mirror took %s; without --force, promote gives up if copying the changes takes more than %s", human.Duration(took.Round(time.Second)), human.Duration(longCopy))
 		}
@@ -396,7 +405,7 @@ func (p *promotion) prepare() error {
 	}
 	former := &stranded.Former{
 		Name: u.identity.Name, Address: u.identity.Address, Epoch: epoch, Replaced: p.Now(), Fence: p.managerSettings().Standby.Fence,
-		Since: p.known.Mirror.LastFullCopy.Add(-stranded.Margin), Planned: p.known.Answers || p.known.Phase == Released,
+		Since: p.known.Mirror.LastFullCopy.Add(-stranded.Margin), Planned: p.known.switches() || p.known.Phase == Released,
 	}
 	if err := u.adoptState(p.Host, p.Identity.NodeID, standby.Files(filepath.Join("/", p.Root, u.config.Standby.Directory), mailserver.Mailboxes)); err != nil {
 		return err
@@ -429,7 +438,7 @@ func (p *promotion) install() error {
 	p.unlock()
 	p.Notef("this server is now %s; its former state is in %s", p.Description(), p.saved)
 	p.Notef("%s", p.known.describeFiles())
-	if !p.known.Answers && p.known.Phase != Released {
+	if !p.known.switches() && p.known.Phase != Released {
 		p.reportLosses()
 	}
 	return nil

@@ -49,7 +49,7 @@ type rejoinPlan struct {
 	InPlace    []string   `json:"in_place"`        // those that are mounted from the mirror, since this server was promoted
 	Disks      []string   `json:"disks,omitempty"` // those that are file systems of their own
 	Databases  bool       `json:"databases"`
-	HandedOver bool       `json:"handed_over,omitempty"` // in a switchover
+	HandedOver bool       `json:"handed_over,omitempty"` // in a switchover, with a working MariaDB
 	Aside      string     `json:"aside"`                 // the directory for what is in the way
 }
 
@@ -155,7 +155,8 @@ func (r *rejoining) makePlan() error {
 	}
 	dir := mirrorDir(r.Server)
 	r.plan = rejoinPlan{Name: r.Identity.Name, Address: r.Address, Token: token.Text(), Shares: append(ownShares(&r.Config), mailserver.Mailboxes),
-		HandedOver: successor.HandedOver, Aside: filepath.Join(dir, "replaced", r.Now().UTC().Format("20060102T150405Z")+"-rejoin")}
+		HandedOver: successor.HandedOver && !database.ReplicaOf(r.Server).WasKilled(),
+		Aside:      filepath.Join(dir, "replaced", r.Now().UTC().Format("20060102T150405Z")+"-rejoin")}
 	for _, share := range r.plan.Shares {
 		if m := r.remountOf(share); sameFile(m.from, m.to) {
 			r.plan.InPlace = append(r.plan.InPlace, share)
@@ -218,7 +219,9 @@ func (r *rejoining) resign() error {
 		done := r.AnnounceIfSlow("dump this server's databases")
 		database.ReplicaOf(r.Server).Revive(r.Ctx, true) // no daemon does that on a replaced manager
 		err := database.ReplicaOf(r.Server).Retire(r.Ctx, dir)
-		if done(); err != nil {
+		if done(); err != nil && database.ReplicaOf(r.Server).IsBroken(r.Ctx) {
+			return fault.Hint(err, "repair it (see journalctl -u mariadb), or move its data directory aside and run: mariadb-install-db --user=mysql\nthen: systemctl restart mariadb")
+		} else if err != nil {
 			return err
 		}
 		r.Notef("this server's databases are saved in %s, and will become a replica", dir)

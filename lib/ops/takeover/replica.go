@@ -39,6 +39,7 @@ func (p *promotion) awaitReplica(managerStopped bool) (hasReplica bool, err erro
 	if primary.SurvivesTakeover() {
 		return false, nil
 	}
+	p.primary = primary
 	current, err := database.ReplicaOf(p.Server).Check(p.Ctx, primary, database.CatchUp)
 	if !current || err != nil && !managerStopped { // missing settings only count before the manager stops
 		return current, err
@@ -127,7 +128,7 @@ func (p *promotion) checkReplica() (err error) {
 	// A replica that took long to catch up has fallen behind again meanwhile, and visitors would wait for that.
 	for pass := 1; err == nil; pass++ {
 		took := wait.Stopwatch()
-		if p.replica, err = p.awaitReplica(false); err == nil && (took() < briefLag || pass > 1 && p.known.Force) {
+		if p.replica, err = p.awaitReplica(false); err == nil && (took() < briefLag || p.replica && p.primary.Broken != nil || pass > 1 && p.known.Force) {
 			return nil
 		} else if err == nil && pass == 3 {
 			return fault.Hint(fault.New(fault.Failed, "the downtime would be too long: the database replica stays %s behind; the manager keeps serving", human.Duration(took().Round(time.Second))),
@@ -138,8 +139,14 @@ func (p *promotion) checkReplica() (err error) {
 		p.Warnf("the databases may not be carried over: %s", fault.Message(err))
 		return nil
 	}
+	hint := "or use dumps instead: run iwx-backup create --if-configured on the manager, then run here: iwx-standby promote --force"
+	if p.primary != nil && p.primary.Broken != nil {
+		hint = acceptLoss
+	} else if p.primary != nil && p.primary.Settings["version"] == "" { // An earlier version cannot tell what a dead MariaDB has.
+		hint = "or give up any writes that the replica lacks: power the manager off, then run here: iwx-standby promote --fenced"
+	}
 	return fault.Hint(fault.New(fault.Failed, "switchover cancelled, because the databases would not be carried over: %s", fault.Message(err)),
-		"%s\nor use dumps instead: run iwx-backup create --if-configured on the manager, then run here: iwx-standby promote --force", fault.HintOf(err))
+		"%s", strings.TrimSpace(fault.HintOf(err)+"\n"+hint))
 }
 
 // databases is the part of a promotion that gives the sites their databases. Its faults are warnings: the other sites and the

@@ -48,6 +48,18 @@ func get(dir string, id int) (Process, error) {
 	return parse(id, string(stat))
 }
 
+// Activity returns a text that changes whenever a process computes, reads, writes or is paged in.
+func Activity(pid int) string {
+	stat, _ := readFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	io, _ := readFile("/proc/" + strconv.Itoa(pid) + "/io") // Some kernels lack it.
+	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
+	const state, minorFaults, systemTime = 3, 10, 15 // as proc(5) counts them
+	if len(fields) <= systemTime-state {
+		return ""
+	}
+	return strings.Join(fields[minorFaults-state:systemTime-state+1], " ") + string(io)
+}
+
 // List returns every process that can be seen.
 func List() ([]Process, error) { return list("/proc") }
 

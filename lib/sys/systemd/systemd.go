@@ -80,6 +80,17 @@ func Show(ctx context.Context, unit, property string) (string, error) {
 	return value, err
 }
 
+// Properties returns several properties of a unit, as of one moment.
+func Properties(ctx context.Context, unit string, names ...string) (map[string]string, error) {
+	out, _, err := systemctl(ctx, "show --property="+strings.Join(names, ","), unit)
+	values := map[string]string{}
+	for line := range strings.Lines(out) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+		values[name] = value
+	}
+	return values, err
+}
+
 // IsActive reports whether all of the units run.
 func IsActive(ctx context.Context, units ...string) (bool, error) {
 	return allAre(ctx, "ActiveState", "active", units)

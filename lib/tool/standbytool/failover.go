@@ -34,12 +34,17 @@ func onServer(c *cli.Context, do func(*setup.Host) error) error {
 
 type armVerb struct {
 	Witness string        `placeholder:"NODE" complete:"node" help:"Node that acts as the witness (default: the current one, or the first other node)."`
+	When    *string       `enum:"lost,broken" placeholder:"STATE" help:"Replace the manager when it is lost, or also when it is broken (default: the current choice, or lost)."`
 	Timeout time.Duration `aliases:"wait-timeout" default:"2m" placeholder:"TIME" help:"How long to wait until the standby is ready."`
 }
 
 // Run turns automatic failover on.
 func (v *armVerb) Run(c *cli.Context) error {
-	return onServer(c, func(here *setup.Host) error { return takeover.Arm(here, v.Witness, v.Timeout) })
+	var broken *bool
+	if v.When != nil {
+		broken = new(*v.When == "broken")
+	}
+	return onServer(c, func(here *setup.Host) error { return takeover.Arm(here, v.Witness, broken, v.Timeout) })
 }
 
 type disarmVerb struct{}

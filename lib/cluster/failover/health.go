@@ -1,0 +1,159 @@
+package failover
+
+import (
+	"cmp"
+	"time"
+
+	"iwx/lib/sys/human"
+)
+
+// A manager can answer and still be broken. Only the manager can see that, so it diagnoses itself, and reports its Health
+// to the standby every few seconds. Decide does the rest.
+
+// Vitals is what the manager sees of itself at one moment. The zero value is a manager that works.
+type Vitals struct {
+	ReadOnly string // a directory whose disk is read-only or has failed
+	Full     string // a directory whose disk is full
+
+	// The rest describes MariaDB.
+	Silent   bool   // it does not answer
+	Absent   bool   // it does not even listen
+	PID      int    // 0 if it has no process
+	Work     string // changes as long as that process computes, reads or writes
+	Start    string // changes with each start of its unit
+	Success  string // changes with each start that succeeds
+	Stopped  bool   // its unit was stopped on purpose
+	NoMemory bool   // the kernel has killed it for lack of memory
+}
+
+// Health is the manager's report.
+type Health struct {
+	Fault    string  `json:"fault,omitempty"`     // what is broken
+	ReadOnly bool    `json:"read_only,omitempty"` // the manager cannot record anything, so it has to be fenced
+	Lasting  bool    `json:"lasting,omitempty"`   // the fault has lasted for patience
+	Wait     string  `json:"wait,omitempty"`      // why it may still recover
+	Veto     Problem `json:"veto,omitzero"`       // why a takeover would be wrong
+
+	Sealed bool   `json:"sealed,omitempty"` // MariaDB accepts no more writes, so Log is final
+	Log    LogEnd `json:"log,omitzero"`
+}
+
+// LogEnd is the end of MariaDB's binary log, as read from the disk. Every confirmed commit comes before it.
+type LogEnd struct {
+	Known    bool   `json:"known"`
+	Position string `json:"position"`        // a GTID for each replication domain
+	Error    string `json:"error,omitempty"` // why it is not known
+}
+
+// Due reports whether the manager asks to be replaced.
+func (h Health) Due() bool { return h.Lasting && h.Wait == "" && h.Veto.Reason == "" }
+
+const (
+	patience     = 30 * time.Second // for a fault to pass, and for a silent MariaDB to show any activity
+	restartPause = 5 * time.Second
+	restarts     = 2 // have to fail
+
+	// A fault comes and goes once it has passed flaps times, until nothing has changed for calm.
+	flaps = 3
+	calm  = 5 * time.Minute
+)
+
+// History is what Diagnose keeps between calls. Times are since the boot, and 0 is never.
+type History struct {
+	Last      Vitals
+	Began     time.Duration // the present fault
+	Ended     time.Duration // the previous one
+	Faults    int           // in short succession
+	Worked    time.Duration // when MariaDB last showed activity
+	Restarted time.Duration
+	Restarts  int  // during the present fault
+	Asked     bool // the last call has asked for one
+}
+
+// Diagnose returns the next history and the manager's health, and whether to restart MariaDB now.
+func Diagnose(m History, v Vitals, now time.Duration) (_ History, h Health, restart bool) {
+	if v.Silent { // A stop may end in a crash, and systemd forgets the cause of a failure during the next start.
+		v.Stopped = v.Stopped || m.Last.Stopped && v.Start == m.Last.Start
+		v.NoMemory = v.NoMemory || m.Last.NoMemory && v.PID != 0
+	}
+	broken := v.ReadOnly != "" || v.Silent && !v.Stopped
+	m.note(v, broken, now)
+	active := v.PID != 0 && now-m.Worked < patience
+	h = Health{ReadOnly: v.ReadOnly != "", Lasting: broken && now-m.Began >= patience}
+	switch {
+	case h.ReadOnly:
+		h.Fault = "the manager's disk with " + v.ReadOnly + " is read-only"
+	case broken:
+		h.Fault = "the manager's MariaDB is not responding"
+	}
+	switch {
+	case v.Stopped:
+		h.Wait = "MariaDB was stopped on purpose"
+	case broken && v.Full != "" && !h.ReadOnly:
+		h.Veto = Problem{"its disk is full, and the standby's would fill up too", "free up space on the manager: df -h " + v.Full}
+	case v.NoMemory && !h.ReadOnly:
+		h.Veto = Problem{"it has run out of memory, and the load would follow it to the standby", "on the manager: journalctl -k -g oom"}
+	case m.Faults >= flaps && (!broken || now-m.Began < calm):
+		h.Fault, h.Lasting = "the manager keeps failing and recovering", true
+		h.Veto = Problem{"the cause may follow it to the standby", "on the manager: journalctl -u mariadb; dmesg\nto hand over anyway, on the standby: iwx-standby promote"}
+	case !broken:
+	case active && !h.ReadOnly:
+		h.Wait = "it is busy, starting or recovering from a crash"
+	case !h.Lasting || m.Restarts < restarts && !h.ReadOnly:
+		h.Wait = "it may still recover, so it gets at least " + human.Duration(patience)
+	}
+	pause := restartPause
+	if h.Due() {
+		pause *= 3 // The standby needs a moment in which no start is under way.
+	}
+	waitsForSpace := v.PID != 0 && v.Full != ""
+	if m.Asked = v.Silent && !v.Stopped && !active && !waitsForSpace && now-max(m.Worked, m.Restarted) >= pause; m.Asked {
+		m.Restarted = now
+	}
+	return m, h, m.Asked
+}
+
+// note adds one observation.
+func (m *History) note(v Vitals, broken bool, now time.Duration) {
+	switch {
+	case !broken && m.Began != 0:
+		if m.Began = 0; m.Restarts > 0 || m.Last.PID == 0 { // A slow answer or a planned restart is not a failure.
+			m.Ended, m.Faults = now, m.Faults+1
+		}
+	case !broken && now-m.Ended >= calm:
+		m.Faults = 0
+	case !broken:
+	case m.Began == 0, v.Full == "" && m.Last.Full != "": // Restarts on a full disk prove nothing.
+		m.Began, m.Restarts = now, 0
+	case v.Silent && m.Last.Silent && v.Success != m.Last.Success: // It was up between two observations.
+		m.Began, m.Restarts, m.Ended, m.Faults = now, 0, now, m.Faults+1
+	case m.Asked || v.Start != m.Last.Start:
+		m.Restarts++
+	}
+	if !v.Silent || v.PID != 0 && (v.PID != m.Last.PID || v.Work != m.Last.Work) {
+		m.Worked = now
+	}
+	m.Last = v
+}
+
+// whileBroken decides while the manager answers, and reports a fault.
+func whileBroken(m Memory, f Facts) Decision {
+	h, ready := f.Health, readiness(f)
+	obstacle := cmp.Or(h.Veto, f.Unfit)
+	if obstacle.Reason == "" && ready.State != Ready {
+		obstacle = ready.Problem
+	}
+	switch {
+	case m.started(f):
+		return decision(Running, "", "a failover has been started")
+	case f.Paused:
+		return ready
+	case f.Away > 0 || f.Witness != nil && f.Witness.Away > 0:
+		return decision(Waiting, "", "the manager has announced a shutdown")
+	case h.Lasting && obstacle.Reason != "":
+		return decision(Refused, obstacle.Hint, "%s, but %s", h.Fault, obstacle.Reason)
+	case !h.Due():
+		return decision(Waiting, "", "%s; %s", h.Fault, cmp.Or(h.Wait, h.Veto.Reason))
+	}
+	return decision(Promote, "", "%s, and has not recovered", h.Fault)
+}
