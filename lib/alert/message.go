@@ -14,6 +14,8 @@ import (
 
 // Message is a message to the administrators. Only its field Text has line breaks.
 type Message struct {
+	Relays []string // The first of these nodes that can do so mails a copy.
+
 	Subject string
 	Server  string // of the first news
 	Verdict string // of the first news; "ok" if that is over

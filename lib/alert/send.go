@@ -70,6 +70,11 @@ func mail(ctx context.Context, to []string, m *Message) error {
 	text := fmt.Sprintf("To: %s\nSubject: %s\nAuto-Submitted: auto-generated\nMIME-Version: 1.0\n"+
 		"Content-Type: text/plain; charset=utf-8\nContent-Transfer-Encoding: 8bit\n\n%s",
 		strings.Join(to, ",\n\t"), mime.QEncoding.Encode("utf-8", m.Subject), m.Text)
+	for _, node := range m.Relays {
+		if run(ctx, "iwx-node", text, nil, "iwx-node", "exec", "--node", node, "--", "sendmail", "-i", "-t") == nil {
+			break
+		}
+	}
 	return run(ctx, program, text, nil, program, "-i", "-t")
 }
 

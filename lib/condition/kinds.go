@@ -8,7 +8,9 @@ const (
 	KindSettings    = "settings"    // iwx.toml is invalid
 	KindDaemon      = "daemon"      // whether iwx-queued runs and responds
 	KindPanics      = "panics"      // a daemon has recovered from a bug
-	KindDisk        = "disk"        // a file system is running out of space
+	KindDisk        = "disk"        // a file system is running out of space or inodes
+	KindDiskUsage   = "disk usage"  // the accounts that have filled it
+	KindReserve     = "reserve"     // customers could take the memory or disk space of shared services
 	KindClock       = "clock"       // a node's clock differs from the manager's
 	KindManager     = "manager"     // whether the manager answers and accepts the node
 	KindCertificate = "certificate" // the certificate with which a server identifies itself
@@ -45,6 +47,7 @@ const (
 	KindReload          = "reload"           // the reload of a web server or PHP
 	KindFiles           = "files"            // site files or mailboxes are missing
 	KindDatabases       = "databases"        // sites cannot use their databases
+	KindBufferPool      = "buffer pool"      // the database server reads too much from the disk
 	KindCron            = "cron"             // no server runs the sites' jobs
 	KindZones           = "zones"            // their records disagree with the cluster, or an outside secondary lacks them
 	KindDNSSEC          = "dnssec"           // the keys of a signed zone, and its DS record

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 
 	"iwx/lib/local"
 	"iwx/lib/site"
@@ -23,6 +24,8 @@ type Findings struct {
 	Missing       []*site.Database
 	NoLogin       []*site.Database // an account, or its privileges on the database, are missing
 	WrongPassword []*site.Database // the server would reject the password in the login file, or that of a database user
+
+	SmallPool int64 // the bytes of the buffer pool, if it is too small for its work
 
 	outdated []*site.Database // the login file is missing or wrong, and PutLogin would repair it
 }
@@ -40,16 +43,32 @@ func Audit(ctx context.Context, here *local.Server, passwords bool) (found Findi
 	}
 	rows, err := s.query(ctx, "SELECT 'database', schema_name, '' FROM information_schema.schemata",
 		"SELECT 'account', User, "+passwordHash+" FROM mysql.user",
-		"SELECT 'grant', User, '' FROM mysql.db UNION SELECT 'grant', User, '' FROM mysql.user WHERE Select_priv = 'Y'")
+		"SELECT 'grant', User, '' FROM mysql.db UNION SELECT 'grant', User, '' FROM mysql.user WHERE Select_priv = 'Y'",
+		"SHOW GLOBAL STATUS WHERE Variable_name RLIKE '^Innodb_(page_size|buffer_pool_(reads|read_requests|pages_total))$'")
 	if err != nil {
 		return found, err
 	}
-	has := map[[2]string][]string{}
+	has, counters := map[[2]string][]string{}, map[string]int64{}
 	for _, row := range rows {
-		f := columns(row)
-		has[[2]string{f[0], f[1]}] = append(has[[2]string{f[0], f[1]}], f[2])
+		if f := columns(row); len(f) == 2 {
+			counters[f[0]], _ = strconv.ParseInt(f[1], 10, 64)
+		} else {
+			has[[2]string{f[0], f[1]}] = append(has[[2]string{f[0], f[1]}], f[2])
+		}
 	}
-	return input.Wait(ctx, func() (Findings, error) { return s.audit(sites, has, passwords), nil }) // the share may hang
+	found, err = input.Wait(ctx, func() (Findings, error) { return s.audit(sites, has, passwords), nil }) // the share may hang
+	found.SmallPool = smallPool(counters)
+	return found, err
+}
+
+// smallPool returns the size of the buffer pool if more than 1% of all reads have missed it, and otherwise 0. The misses
+// must amount to several times the pool, so that warming it up does not count.
+func smallPool(status map[string]int64) int64 {
+	misses, pages := status["Innodb_buffer_pool_reads"], status["Innodb_buffer_pool_pages_total"]
+	if misses <= max(status["Innodb_buffer_pool_read_requests"]/100, 4*pages) {
+		return 0
+	}
+	return pages * status["Innodb_page_size"]
 }
 
 // audit judges the sites. has lists what the server has by kind and name, with the password hashes of an account.

@@ -50,3 +50,13 @@ func TestWithDefaults(t *testing.T) {
 		}
 	}
 }
+
+func TestSmallPool(t *testing.T) {
+	for name, tt := range map[string][3]int64{"warming up": {8000, 20_000, 0}, "rare misses": {1e6, 1e9, 0}, "too small": {1e6, 1e7, 128 << 20}} {
+		status := map[string]int64{"Innodb_page_size": 16384, "Innodb_buffer_pool_pages_total": 8192,
+			"Innodb_buffer_pool_reads": tt[0], "Innodb_buffer_pool_read_requests": tt[1]}
+		if got := smallPool(status); got != tt[2] {
+			t.Errorf("%s: got %d", name, got)
+		}
+	}
+}

@@ -6,8 +6,8 @@ import (
 
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/reserve"
 )
 
 // minFree is the free space, in bytes, below which a server's disk counts as full.
@@ -31,8 +31,8 @@ func (s *Server) checkWritable(ctx context.Context) error {
 		case f[0] != "datadir" && f[1] != "OFF":
 			return s.readOnlyError(ctx, f[0])
 		case f[0] == "datadir" && s.login == "": // it is on this machine
-			if disk, err := host.FilesystemOf(f[1]); err == nil && disk.Free < minFree {
-				return fault.Hint(fault.New(fault.Failed, "the disk of %s has only %s free", s, human.Size(int64(disk.Free))), "free up space: df -h %s", f[1])
+			if free, err := reserve.FreeFor(f[1]); err == nil && free < minFree {
+				return fault.Hint(fault.New(fault.Failed, "the disk of %s has only %s free", s, human.Size(int64(free))), "free up space: df -h %s", f[1])
 			}
 		}
 	}

@@ -121,7 +121,8 @@ func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition
 	list = slices.Concat(list, mailLimits(n.Status.MailLimits), lateMail(n.Status.LateMail))
 	list = append(list, openProxy(n.Status.OpenProxy)...)
 	for _, path := range n.Status.Full {
-		list = append(list, condition.Condition{Kind: condition.KindDisk, Item: path, State: "nearly full", Severity: condition.Warning, Hint: "free up space on {node}: df -h " + path})
+		list = append(list, condition.Condition{Kind: condition.KindDisk, Item: path, State: "nearly full", Severity: condition.Warning,
+			Hint: "free up space or inodes on {node}: df -h " + path + "; df -i " + path})
 	}
 	for i := range list {
 		list[i].Node = n.Name

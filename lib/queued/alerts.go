@@ -109,6 +109,7 @@ func (a *alerts) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 // time of the next try.
 func (a *alerts) send(ctx context.Context, way alert.Channel, memory *alert.Memory, news []alert.News) {
 	m := alert.Write(a.Identity.ClusterName, a.Identity.Name, news, a.ctx.Now())
+	m.Relays = status.AlertRelays(ctx, a.Server)
 	err := way.Send(ctx, &m)
 	if err != nil && ctx.Err() != nil {
 		return // the next daemon sends it

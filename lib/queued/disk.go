@@ -6,6 +6,8 @@ import (
 
 	"iwx/lib/ops/sites/disk"
 	"iwx/lib/ops/takeover"
+	"iwx/lib/site"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/wait"
 )
@@ -16,11 +18,16 @@ func (m *managerDaemon) measureDisk(ctx context.Context) error {
 	if stored, _ := m.Store.Takeover(ctx); stored != nil && stored.Node != "" && takeover.Phase(stored.Phase) != takeover.Done {
 		_ = wait.Sleep(ctx, every) // the clients that a promotion has kept waiting need the disk first
 	}
-	return m.repeat(ctx, "cannot measure the disk usage of sites", func(error) time.Duration { return every }, func(ctx context.Context) error {
-		here := m.current()
-		_, err := input.Wait(ctx, func() (none struct{}, _ error) { // the share may hang
-			return none, disk.Measure(ctx, here, m.ctx.Now, disk.Read(here).Due(m.ctx.Now()))
+	var last host.Filesystem
+	for filled := false; ctx.Err() == nil; filled = disk.Await(ctx, m.current(), &last, every) {
+		_ = m.tryLogged(ctx, "cannot measure the disk usage of sites", func(ctx context.Context) error {
+			here := m.current()
+			due := disk.Read(here).Due(m.ctx.Now())
+			_, err := input.Wait(ctx, func() (none struct{}, _ error) { // the share may hang
+				return none, disk.Measure(ctx, here, m.ctx.Now, func(s *site.Site) bool { return filled || due(s) })
+			})
+			return err
 		})
-		return err
-	})
+	}
+	return nil
 }

@@ -29,6 +29,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/reserve"
 	"iwx/lib/sys/wait"
 )
 
@@ -234,7 +235,8 @@ func (d *daemonBase) run(members ...daemon.Member) error {
 			}
 			return vip.Of(saved.Desired.Document), nil
 		}}
-		members = append(members, daemon.Member{Name: "addresses", Run: vips.Run})
+		members = append(members, daemon.Member{Name: "addresses", Run: vips.Run},
+			daemon.Member{Name: "ballast", Run: reserve.Ballast{Dir: d.Reserve, Log: d.log}.Run})
 	}
 	if d.IsManager() {
 		return daemon.Run(d.ctx, d.log, members...)

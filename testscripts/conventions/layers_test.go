@@ -22,7 +22,7 @@ func layers() [][]string {
 		// the guide for readers, which has no code
 		{"lib"},
 		// this machine
-		{"lib/sys/testenv", "lib/sys/lists", "lib/sys/fault", "lib/sys/wait", "lib/sys/human", "lib/sys/suite", "lib/sys/atomicfile", "lib/sys/panics", "lib/sys/command", "lib/sys/input", "lib/sys/host", "lib/sys/conf", "lib/sys/sockets", "lib/sys/flock", "lib/sys/systemd", "lib/sys/daemon", "lib/sys/process", "lib/sys/packages"},
+		{"lib/sys/testenv", "lib/sys/lists", "lib/sys/fault", "lib/sys/wait", "lib/sys/human", "lib/sys/suite", "lib/sys/atomicfile", "lib/sys/panics", "lib/sys/command", "lib/sys/input", "lib/sys/host", "lib/sys/conf", "lib/sys/sockets", "lib/sys/flock", "lib/sys/systemd", "lib/sys/daemon", "lib/sys/process", "lib/sys/packages", "lib/sys/reserve"},
 		// the face of the tools
 		{"lib/condition", "lib/cli"},
 		// the log, and running its commands
@@ -56,13 +56,13 @@ func layers() [][]string {
 		// the balancer's daemon, and its clients
 		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer"},
 		// setting up and inspecting a server, and making it the manager
-		{"lib/ops/node/adhoc", "lib/ops/setup/feature", "lib/ops/balancer/engines", "lib/ops/node/sshinstall", "lib/ops/node/maintenance", "lib/ops/setup", "lib/ops/dns", "lib/ops/status", "lib/ops/takeover"},
+		{"lib/ops/node/adhoc", "lib/ops/setup/feature", "lib/ops/balancer/engines", "lib/ops/node/sshinstall", "lib/ops/node/maintenance", "lib/ops/setup", "lib/ops/dns", "lib/ops/sites/disk", "lib/ops/status", "lib/ops/takeover"},
 		// checking mail
 		{"lib/ops/mail/mailcheck"},
 		// the archive of an account
 		{"lib/archive", "lib/archive/cpanel", "lib/archive/document", "lib/archive/reconcile"},
 		// changing the sites of a cluster
-		{"lib/ops/sites/render", "lib/ops/sites/disk", "lib/ops/sites/sitecheck", "lib/ops/sites/needs", "lib/ops/sites/ownership", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/cascade", "lib/ops/sites/appurl", "lib/ops/sites/lifecycle", "lib/ops/sites/templatecheck", "lib/ops/sites/vhostimport", "lib/ops/accounts", "lib/ops/backup", "lib/ops/migrate"},
+		{"lib/ops/sites/render", "lib/ops/sites/sitecheck", "lib/ops/sites/needs", "lib/ops/sites/ownership", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/cascade", "lib/ops/sites/appurl", "lib/ops/sites/lifecycle", "lib/ops/sites/templatecheck", "lib/ops/sites/vhostimport", "lib/ops/accounts", "lib/ops/backup", "lib/ops/migrate"},
 		// the daemon
 		{"lib/queued"},
 		// password changes for webmail

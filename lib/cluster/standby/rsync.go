@@ -25,6 +25,7 @@ import (
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/reserve"
 	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/wait"
 )
@@ -85,8 +86,15 @@ func (m *Mirror) copy(ctx context.Context, t *transfer) error {
 }
 
 // rsync runs rsync(1) once. It talks to the manager through the connection from m.Open, and compares times to the
-// nanosecond.
+// nanosecond. It stops short of filling the disk, and from then on only deletes until there is room again.
 func (m *Mirror) rsync(ctx context.Context, t *transfer, options []string) error {
+	if reserve.Check(t.to) != nil { // If this fails, Guard reports the full disk.
+		_ = m.runRsync(ctx, t, append(slices.Clone(options), "--existing", "--ignore-existing"))
+	}
+	return reserve.Guard(ctx, t.to, func(ctx context.Context) error { return m.runRsync(ctx, t, options) })
+}
+
+func (m *Mirror) runRsync(ctx context.Context, t *transfer, options []string) error {
 	share, to := t.share, t.to
 	if err := atomicfile.MkdirAll(to, 0o700); err != nil {
 		return err

@@ -127,8 +127,9 @@ func Statfs(ctx context.Context, path string) error {
 // NearlyFull reports whether a mount that has just answered is running out of space. Like Statfs, it asks in another
 // process, which it kills when ctx ends.
 func NearlyFull(ctx context.Context, path string) bool {
-	out, _ := command.Run(ctx, "stat", "--file-system", "--format=%S %b %a", "--", path) // Prober reports the errors.
-	var block, size, free uint64
-	_, err := fmt.Sscan(string(out), &block, &size, &free)
-	return err == nil && host.Filesystem{Size: size * block, Free: free * block}.NearlyFull()
+	out, _ := command.Run(ctx, "stat", "--file-system", "--format=%S %b %a %c %d", "--", path) // Prober reports the errors.
+	var block, size, free, inodes uint64
+	var freeInodes int64 // CephFS has -1.
+	_, err := fmt.Sscan(string(out), &block, &size, &free, &inodes, &freeInodes)
+	return err == nil && host.Filesystem{Size: size * block, Free: free * block, Inodes: inodes, FreeInodes: uint64(freeInodes)}.NearlyFull()
 }

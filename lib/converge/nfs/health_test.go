@@ -110,7 +110,9 @@ func TestNearlyFull(t *testing.T) {
 	}
 	t.Setenv("PATH", filepath.Dir(program))
 	// Ceph reports no size while its manager daemon is down.
-	for blocks, want := range map[string]bool{"4096 1000 49": true, "4096 1000 50": false, "4194304 0 0": false, "": false} {
+	for blocks, want := range map[string]bool{
+		"4096 1000 49 0 0": true, "4096 1000 50 100 5": false, "4096 1000 50 100 4": true, "4194304 0 0 900 -1": false, "": false,
+	} {
 		if got := NearlyFull(t.Context(), blocks); got != want {
 			t.Errorf("%q: got %t", blocks, got)
 		}

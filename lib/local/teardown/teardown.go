@@ -150,7 +150,7 @@ func Sweep(paths host.Paths) (kept string, err error) {
 		firewall.DeleteTables(context.Background())
 	}
 	for _, path := range []string{paths.PathTests, paths.EngineOpen, paths.Work, paths.Panics, paths.Traffic, paths.DiskUsage, filepath.Dir(paths.JobLease),
-		paths.Replaced, paths.Execs, paths.Witnessed, paths.Replica, paths.Received, host.StandbyOptions(paths.Root)} {
+		paths.Reserve, paths.Replaced, paths.Execs, paths.Witnessed, paths.Replica, paths.Received, host.StandbyOptions(paths.Root)} {
 		if err := os.RemoveAll(path); err != nil {
 			return "", err
 		}

@@ -11,6 +11,7 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/site"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
@@ -46,5 +47,9 @@ func DatabaseConditions(ctx context.Context, s *local.Server) (list []condition.
 	add(found.NoLogin, "login missing", condition.Failed, "recreate each login: ")
 	add(found.WrongPassword, "password rejected", condition.Warning,
 		"unless the customer has changed it on purpose, reset each password, and those of database users with iwx-database user edit: ")
+	if found.SmallPool > 0 {
+		list = append(list, condition.Condition{Kind: condition.KindBufferPool, State: "too small", Advice: true,
+			Detail: "more than 1% of the database's reads miss its " + human.Size(found.SmallPool) + "; raise innodb_buffer_pool_size, see iwx-database(7)"})
+	}
 	return list, err
 }

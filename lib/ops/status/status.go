@@ -34,7 +34,6 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
@@ -43,7 +42,6 @@ import (
 // The limits of an inspection.
 const (
 	askLimit   = 1500 * time.Millisecond // the whole command answers within 2 s
-	minFree    = 16 << 20                // bytes: two entries of the largest size
 	backupLate = 48 * time.Hour          // for a daily backup
 )
 
@@ -120,15 +118,8 @@ func (r *inspection) collect() error {
 		}
 	}
 
-	// Check the disk now: a daemon that cannot write to it cannot save that either.
-	f, err := host.FilesystemOf(r.Lib)
-	switch {
-	case err != nil:
-		r.add(condition.KindDisk, "unknown", condition.Unknown, fault.Message(err), "")
-	case f.Free < minFree:
-		r.add(condition.KindDisk, "full", condition.Warning, fmt.Sprintf("the disk holding %s has only %s free", r.Lib, human.Size(int64(f.Free))), "free up space: df "+r.Lib)
-	}
-
+	r.reportDisk()
+	r.reportReserve()
 	r.addHeld()
 
 	// The newest backup, and on the manager whether the daily one is overdue.

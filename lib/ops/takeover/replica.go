@@ -13,6 +13,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/standby"
+	"iwx/lib/condition"
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/ops/setup"
@@ -328,7 +329,7 @@ func (d *databases) refreshLogins() {
 func (d *databases) reportLogins() {
 	d.refreshLogins()
 	list, _ := status.DatabaseConditions(d.Ctx, d.Server) // reportDatabases warns of a server that does not answer
-	for _, c := range list {
+	for _, c := range condition.NeedingAttention(list) {
 		d.Warnf("%s", c.Describe(d.Now()))
 		d.Hint(c.Hint)
 	}

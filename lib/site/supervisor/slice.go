@@ -47,6 +47,7 @@ func (u *userSlices) place(ctx context.Context, site *unit.Site, what string, pi
 	}
 	ctx, cancel := context.WithTimeout(ctx, placeLimit)
 	defer cancel()
+	setOOMScore(pids, siteScore)
 	name := fmt.Sprintf("iwx-%s-%s-%d.scope", site.User, strings.ToLower(strings.ReplaceAll(what, " ", "-")), pids[0])
 	if err := u.bus.Scope(ctx, name, what+" of "+site.Domain, unit.Slice(site.UID), pids); err != nil {
 		return err
@@ -151,6 +152,7 @@ type counters struct{ kills, forks, throttled, periods int64 }
 func (s *Supervisor) WatchSlices(ctx context.Context) error {
 	const every = 2 * time.Second
 	seen, noted := map[uint32]counters{}, map[string]time.Time{}
+	var all sharedLimit
 	for s.slices.bus != nil && wait.Sleep(ctx, every) == nil {
 		err := panics.Try(s.Log, "watch slices", func() (err error) {
 			users := s.users()
@@ -164,7 +166,9 @@ func (s *Supervisor) WatchSlices(ctx context.Context) error {
 			}
 			before := seen
 			seen = map[uint32]counters{}
-			for uid, pids := range unit.Processes(func(uid uint32) bool { return users[uid] != nil }) {
+			processes := unit.Processes(func(uid uint32) bool { return users[uid] != nil })
+			err = s.limitAll(ctx, &all, users, processes)
+			for uid, pids := range processes {
 				one := users[uid]
 				err = errors.Join(err, s.slices.limit(ctx, uid, one.Limits))
 				if one.Limits == (site.Limits{}) {
@@ -194,7 +198,7 @@ func countersOf(uid uint32) (c counters) {
 	c.periods, _ = unit.Counter(uid, "cpu.stat", "nr_periods")
 	// Older kernels count a refused fork only in the group of the process.
 	c.forks, _ = unit.Counter(uid, "pids.events", "max")
-	scopes, _ := filepath.Glob("/sys/fs/cgroup/user.slice/" + unit.Slice(uid) + "/*.scope/pids.events")
+	scopes, _ := filepath.Glob(allSites + unit.Slice(uid) + "/*.scope/pids.events")
 	for _, file := range scopes {
 		n, _ := unit.Field(file, "max")
 		c.forks += n

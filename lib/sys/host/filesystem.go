@@ -19,10 +19,22 @@ type Filesystem struct {
 	Local bool   // file locks and mmap work as SQLite needs them, sqlite.org/wal.html
 	Free  uint64 // bytes that are free for unprivileged users
 	Size  uint64 // bytes
+
+	Reserved           uint64 // bytes that are free besides, for privileged users
+	Inodes, FreeInodes uint64 // both 0 if there is no limit
 }
 
-// NearlyFull reports whether less than a twentieth is free, and less than 10 GB.
-func (f Filesystem) NearlyFull() bool { return f.Free < min(f.Size/20, 10<<30) }
+// NearlyFull reports whether less than a twentieth is free, and less than 10 GB, or whether inodes are running out.
+func (f Filesystem) NearlyFull() bool { return f.Free < min(f.Size/20, 10<<30) || f.LowOnInodes() }
+
+// LowOnInodes reports whether less than a twentieth of the inodes is free, and less than a million.
+func (f Filesystem) LowOnInodes() bool { return f.FreeInodes < min(f.Inodes/20, 1e6) }
+
+// Full reports whether customers have next to no space or inodes left. The space is that for two of the largest entries.
+func (f Filesystem) Full() bool { return f.Free < 16<<20 || f.OutOfInodes() }
+
+// OutOfInodes reports whether next to no files can be created.
+func (f Filesystem) OutOfInodes() bool { return f.FreeInodes < min(f.Inodes, 16) }
 
 // FilesystemOf returns the file system of path, or of its nearest parent that exists. It
 // hangs on a mount whose server is dead, so call it with a deadline around it.
@@ -47,7 +59,8 @@ func FilesystemOf(path string) (Filesystem, error) {
 		return Filesystem{Type: "ceph", Free: math.MaxInt64, Size: math.MaxInt64}, nil
 	}
 	kind := cmp.Or(remoteType(int64(st.Type)), "local")
-	return Filesystem{Type: kind, Local: kind == "local", Free: st.Bavail * uint64(st.Bsize), Size: st.Blocks * uint64(st.Bsize)}, nil
+	return Filesystem{Type: kind, Local: kind == "local", Free: st.Bavail * uint64(st.Bsize), Size: st.Blocks * uint64(st.Bsize),
+		Reserved: (st.Bfree - min(st.Bfree, st.Bavail)) * uint64(st.Bsize), Inodes: st.Files, FreeInodes: st.Ffree}, nil
 }
 
 // remoteType names a file system that is not this machine's own, by the magic

@@ -24,6 +24,7 @@ type Paths struct {
 	HAProxyRun   string // its sockets; gone when it ends
 	Panics       string // 0700, the panic counts of the daemons
 	Traffic      string // 0600, the counted requests for sites, package weblog
+	Reserve      string // 0700: the ballast; it exists if the reserve is enabled, package reserve
 	DiskUsage    string // 0600, on the manager: the space that the users of sites take up, package disk
 	Failover     string // 0600, on the standby: the decision for an automatic failover, until that has finished
 	Witnessed    string // on the witness: exists once the standby has begun a failover
@@ -100,6 +101,7 @@ func At(root string) Paths {
 		HAProxyRun:   at("run/iwx-haproxy"),
 		Panics:       at("var/lib/iwx/panics"),
 		Traffic:      at("var/lib/iwx/traffic.json"),
+		Reserve:      at("var/lib/iwx-reserve"),
 		DiskUsage:    at("var/lib/iwx/disk.json"),
 		Witnessed:    at("var/lib/iwx/failover.begun"),
 		Replica:      at("var/lib/iwx/replica.json"),

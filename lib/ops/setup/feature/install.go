@@ -21,6 +21,7 @@ import (
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/packages"
+	"iwx/lib/sys/reserve"
 	"iwx/lib/sys/systemd"
 )
 
@@ -64,6 +65,7 @@ func programs() []program {
 		{name: "postsrsd", packages: has{host.PostSRSd}, optional: true},
 		{name: "sasl", packages: has{host.SASL}, optional: true},
 		{name: "restic", packages: has{host.Restic}, check: runs("restic", "version")},
+		{name: "reserve"},
 	}
 }
 
@@ -128,7 +130,22 @@ func (i *Installer) steps(names []string) (steps []step, chosen []program, err e
 			steps = append(steps, p.steps(i)...)
 		}
 	}
+	if slices.ContainsFunc([]string{"reserve", "apache", "nginx", "php", "mariadb", "postfix"}, func(name string) bool { return slices.Contains(names, name) }) {
+		steps = append(steps, i.reserveStep(!slices.Contains(names, "reserve")))
+	}
 	return steps, chosen, nil
+}
+
+// reserveStep sets up the reserve for shared services. It comes last, because the packages create their users.
+func (i *Installer) reserveStep(optional bool) step {
+	return step{needed: func() (string, error) { return reserve.Missing(i.paths), nil }, do: func() error {
+		err := reserve.SetUp(i.ctx, i.paths)
+		if err != nil && optional {
+			i.ui.Warnf("continuing without a complete reserve: %v", err)
+			return errSkipped
+		}
+		return err
+	}}
 }
 
 // Plan returns the changes that Run would make, one imperative sentence each.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -189,5 +190,18 @@ func TestServerIDsDiffer(t *testing.T) {
 	one, other := mariaDBSettings([]byte("1"), 8<<30), mariaDBSettings([]byte("2"), 64<<30)
 	if one[2] != "max_connections = 800" || other[2] != "max_connections = 2000" || one[3] == other[3] {
 		t.Errorf("%q\n%q", one, other)
+	}
+}
+
+func TestBufferPool(t *testing.T) {
+	for memory, want := range map[uint64]string{400 << 20: "128M", 1500 << 20: "256M", 16 << 30: "4096M"} {
+		if got := mariaDBSettings(nil, memory); !slices.Contains(got, "innodb_buffer_pool_size = "+want) {
+			t.Errorf("%d bytes: got %q", memory, got)
+		}
+	}
+	for _, own := range []string{"--innodb-buffer-pool-size=1G", "--innodb_buffer_pool_size_max=128M"} {
+		if got := unsetOptions([]string{"innodb_buffer_pool_size = 256M"}, own, false); len(got) > 0 {
+			t.Errorf("%s is overridden", own)
+		}
 	}
 }

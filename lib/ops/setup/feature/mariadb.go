@@ -43,6 +43,7 @@ func mariaDBSettings(machineID []byte, memory uint64) []string {
 		"event_scheduler = ON",
 		"loose_tcp_keepalive_time = 60", // Otherwise the transactions of a lost node keep their locks for two hours.
 		"loose_tcp_keepalive_interval = 5",
+		fmt.Sprintf("innodb_buffer_pool_size = %dM", max(memory/4>>27, 1)*128), // Half of the memory is for the sites.
 	}
 }
 
@@ -53,8 +54,11 @@ func optionName(option string) string {
 	for _, prefix := range []string{"loose_", "skip_", "disable_", "enable_"} {
 		name = strings.TrimPrefix(name, prefix)
 	}
-	if name == "binlog_expire_logs_seconds" {
+	switch name {
+	case "binlog_expire_logs_seconds":
 		return "expire_logs_days"
+	case "innodb_buffer_pool_size_max": // Whoever limits the pool has sized it.
+		return "innodb_buffer_pool_size"
 	}
 	return name
 }

@@ -36,6 +36,10 @@ type Usage struct {
 	Mail      *int64        `json:"mail,omitempty"`
 	At        time.Time     `json:"at"`
 	Took      time.Duration `json:"took"` // its share of the time for measuring
+
+	Inodes int64     `json:"inodes,omitempty"` // of files and mail; only counted while the disk is low on them
+	Base   int64     `json:"base,omitempty"`   // the total from which growth is counted
+	BaseAt time.Time `json:"base_at,omitzero"`
 }
 
 // Figures holds the last Usage of each user.
@@ -86,6 +90,7 @@ func Measure(ctx context.Context, server *local.Server, now func() time.Time, wa
 	for some := range slices.Chunk(due, batch) {
 		at, took := now(), wait.Stopwatch()
 		results, failed := measure(ctx, server, users, some)
+		_, low := Low(server)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -94,7 +99,7 @@ func Measure(ctx context.Context, server *local.Server, now func() time.Time, wa
 			maps.DeleteFunc(f, func(user string, _ Usage) bool { return users[user] == nil })
 			for i, user := range some {
 				results[i].At, results[i].Took = at, took()/time.Duration(len(some))
-				f[user] = results[i]
+				f[user] = results[i].after(f[user], low)
 			}
 		})
 		if err != nil {
@@ -131,9 +136,11 @@ func measure(ctx context.Context, server *local.Server, users map[string][]*site
 	type parts struct{ files, databases, mail []string }
 	results, of := make([]Usage, len(some)), make([]parts, len(some))
 	var dirs, databases []string
+	disk, low := Low(server)
+	countInodes := disk.LowOnInodes()
 	for i, user := range some {
 		p, first := &of[i], users[user][0]
-		if space, err := (account.Homes{Root: server.Root}).Space(first); err == nil { // with quotas, the file system knows
+		if space, err := (account.Homes{Root: server.Root}).Space(first); err == nil && !countInodes { // with quotas, the file system knows
 			results[i].Files = &space.Used
 		} else {
 			p.files = usersEntries(filepath.Join("/", server.Root, first.Dir), first.UID)
@@ -151,11 +158,18 @@ func measure(ctx context.Context, server *local.Server, users map[string][]*site
 		p.databases = slices.Compact(slices.Sorted(slices.Values(p.databases)))
 		dirs, databases = slices.Concat(dirs, p.files, p.mail), append(databases, p.databases...)
 	}
-	onDisk, err := du(ctx, dirs)
+	onDisk, err := du(ctx, "--block-size=1", dirs, low)
+	var inodes map[string]int64
+	if countInodes && err == nil {
+		inodes, err = du(ctx, "--inodes", dirs, low)
+	}
 	inDatabases, failed := database.Sizes(ctx, server, databases)
 	for i := range results {
 		if results[i].Files == nil {
 			results[i].Files = sum(onDisk, of[i].files)
+		}
+		for _, dir := range slices.Concat(of[i].files, of[i].mail) {
+			results[i].Inodes += inodes[dir]
 		}
 		results[i].Databases, results[i].Mail = sum(inDatabases, of[i].databases), sum(onDisk, of[i].mail)
 	}
@@ -194,13 +208,17 @@ func sum(sizes map[string]int64, names []string) *int64 {
 	return &total
 }
 
-// du returns the space that each directory takes up. du(1) follows no symbolic link, counts hard links once, and
+// du returns the space or inodes that each directory takes up. du(1) follows no symbolic link, counts hard links once, and
 // copes with trees of any depth.
-func du(ctx context.Context, dirs []string) (map[string]int64, error) {
+func du(ctx context.Context, unit string, dirs []string, urgent bool) (map[string]int64, error) {
 	if dirs == nil {
 		return nil, nil
 	}
-	cmd := command.New(ctx, "nice", "du", "--summarize", "--one-file-system", "--block-size=1", "--null", "--files0-from=-")
+	niceness := "-n10"
+	if urgent {
+		niceness = "-n0"
+	}
+	cmd := command.New(ctx, "nice", niceness, "du", "--summarize", "--one-file-system", unit, "--null", "--files0-from=-")
 	cmd.Stdin = strings.NewReader(strings.Join(dirs, "\x00") + "\x00")
 	out, err := cmd.Output()
 	if err != nil && (len(out) == 0 || cmd.ProcessState.ExitCode() != 1) { // it also fails when a file vanishes meanwhile
