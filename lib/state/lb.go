@@ -6,7 +6,9 @@ import (
 	"database/sql"
 	"errors"
 	"slices"
+	"time"
 
+	"iwx/lib/cluster"
 	"iwx/lib/lb"
 )
 
@@ -116,4 +118,39 @@ func (s *Store) ChangeBalancing(ctx context.Context, fn func(lb.Setup) (lb.Setup
 		}
 		return err
 	})
+}
+
+// formerSuffix follows a replaced manager's name, which serves as its ID in policies until it rejoins.
+const formerSuffix = "(replaced)"
+
+// EndPromoted is EndMembership for the node that has replaced the manager named former. The node keeps its share of the
+// sites, and does not inherit that manager's drains. Call it only after Recover. Repeating it changes nothing.
+func (s *Store) EndPromoted(ctx context.Context, id, former, by string, at time.Time) error {
+	return s.endMembership(ctx, id, cluster.Deleted, by, at, func(t *tx) error {
+		if n, err := first(t.nodes(`WHERE id = ? AND `+belongs, id)); n == nil {
+			return err
+		}
+		return errors.Join(t.moveShare(lb.ManagerID, former+formerSuffix), t.moveShare(id, lb.ManagerID),
+			t.exec(`DELETE FROM drain WHERE server = ?`, lb.ManagerID))
+	})
+}
+
+// moveShare changes a server's ID in the weights and members of the policies that route by site. A policy for the
+// manager alone stays with that role, since it would have no server left.
+func (t *tx) moveShare(from, to string) error {
+	setup, err := t.balancing()
+	for _, p := range setup.Policies {
+		if p.Scheduler != lb.BySite || slices.Equal(p.Only, []string{lb.ManagerID}) {
+			continue
+		}
+		if weight, given := p.Weights[from]; given {
+			delete(p.Weights, from)
+			p.Weights[to] = weight
+		}
+		if i := slices.Index(p.Only, from); i >= 0 {
+			p.Only[i] = to
+		}
+		err = errors.Join(err, t.exec(`UPDATE policy SET policy = ? WHERE vip = ? AND port = ?`, jsonText{p.WithDefaults()}, p.VIP.String(), p.Port))
+	}
+	return err
 }

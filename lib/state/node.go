@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 	"slices"
@@ -185,10 +186,15 @@ const startLeaving = `UPDATE node SET membership = 'leaving', ended_by = ?, ende
 // nodes. It erases sensitive entries that waited for this node alone, ends the node's drains,
 // and keeps its attempts without their outputs.
 func (s *Store) EndMembership(ctx context.Context, id string, how cluster.Membership, by string, at time.Time) error {
+	return s.endMembership(ctx, id, how, by, at, func(*tx) error { return nil })
+}
+
+// endMembership is EndMembership, with a step that runs before it in the same transaction.
+func (s *Store) endMembership(ctx context.Context, id string, how cluster.Membership, by string, at time.Time, before func(*tx) error) error {
 	var erased int64
 	err := s.update(ctx, func(t *tx) error {
 		t.allowWhileBlocked()
-		err := t.endMembership(id, string(how), by, millis(at))
+		err := cmp.Or(before(t), t.endMembership(id, string(how), by, millis(at)))
 		if err == nil {
 			erased, err = t.eraseSettled()
 		}

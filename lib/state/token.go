@@ -98,6 +98,9 @@ func (s *Store) Admit(ctx context.Context, tokenID string, decide cluster.Decide
 			token.Proves, token.NodeID); err != nil {
 			return err
 		}
+		if err := t.moveShare(token.Name+formerSuffix, token.NodeID); err != nil {
+			return err
+		}
 		if token.Standby {
 			if err := t.exec(setStandby+` WHERE node = ''`, token.NodeID); err != nil { // unless another one is by now
 				return err

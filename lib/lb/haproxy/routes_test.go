@@ -143,6 +143,21 @@ func TestOnlyOneServersSitesMove(t *testing.T) {
 	if f.start("web2"); !slices.Equal(f.homes(), four) {
 		t.Error("sites moved with a server's new port, which takes a reload")
 	}
+
+	// In a takeover, web1 starts its own HAProxy without web0.
+	apply(t, f.engine, lb.Table{})
+	for _, v := range f.table {
+		for at, real := range v.Servers {
+			real.Local = real.Name == "web1"
+			v.Servers[at] = real
+		}
+		maps.DeleteFunc(v.Servers, func(_ netip.AddrPort, r lb.Real) bool { return r.Name == "web0" })
+	}
+	f.engine = newEngine(t)
+	f.route(nil)
+	if f.start(); !slices.Equal(f.homes(), three) {
+		t.Error("a takeover moved the sites of the remaining servers")
+	}
 }
 
 // dribble sends each write in two packets.

@@ -208,7 +208,9 @@ func (p *promotion) merge() error {
 
 // finish ends this server's membership as a node, serves all sites, and prints what to do next.
 func (p *promotion) finish() error {
-	if err := p.Store.EndMembership(p.Ctx, p.stored.Node, cluster.Deleted, "the promotion of "+p.Identity.Name, p.Now()); err != nil {
+	former, _ := stranded.InventoryOf(mirrorDir(p.Server)).Former() // inviteFormer reports the error
+	name := cmp.Or(former, &stranded.Former{Name: "manager"}).Name
+	if err := p.Store.EndPromoted(p.Ctx, p.stored.Node, name, "the promotion of "+p.Identity.Name, p.Now()); err != nil {
 		return err
 	}
 	if err := p.inviteFormer(); err != nil {
