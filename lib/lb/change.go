@@ -95,7 +95,7 @@ func (s Setup) UseEngine(name string) (setup Setup, changed bool, err error) {
 	var faults []error
 	for i := range s.Policies {
 		p := &s.Policies[i]
-		faults = append(faults, ability.validate(p, s.editCommand(p)))
+		faults = append(faults, ability.validate(p, s.editCommand(p), "then: iwx-lb engine "+name))
 	}
 	if err := errors.Join(faults...); err != nil {
 		return s, false, err
@@ -128,7 +128,7 @@ func (s *Setup) Validate(p *Policy, servers []Server) error {
 	case p.Fallback != ToManager && p.Fallback != ToAll && p.Fallback != ToNone:
 		faults = append(faults, fault.Hint(fault.New(fault.Usage, "%s: unknown fallback %q", p, p.Fallback), "%s --fallback manager, all or reject", command))
 	}
-	faults = append(faults, ability.validate(p, command))
+	faults = append(faults, ability.validate(p, command, "or switch the engine: iwx-lb engine haproxy"))
 	// Report only the first wrong weight, and the first unknown server.
 	for _, id := range slices.Sorted(maps.Keys(p.Weights)) {
 		weight := p.Weights[id]
@@ -171,15 +171,15 @@ func (s *Setup) editCommand(p *Policy) string {
 }
 
 // validate fails if the engine does not support the scheduler, forwarding, server port or PROXY protocol of a
-// policy. command is the iwx-lb command with which the hint begins.
-func (a *Ability) validate(p *Policy, command string) error {
+// policy. command is the iwx-lb command with which the hint begins, and next ends it if the policy needs HAProxy.
+func (a *Ability) validate(p *Policy, command, next string) error {
 	forwarding := a.forwarding(p)
 	switch {
 	case p.Scheduler == BySite && !p.Check.Kind.Web():
 		return fault.Hint(fault.New(fault.Usage, "%s: scheduler site works only for HTTP and HTTPS", p), "%s --scheduler wlc", command)
 	case p.Scheduler == BySite && !slices.Contains(a.Schedulers, BySite):
 		return fault.Hint(fault.New(fault.Usage, "%s: %s does not support scheduler site, because it cannot read host names", p, a.Engine),
-			"use HAProxy: iwx-lb engine haproxy\nor another scheduler: %s --scheduler wlc", command)
+			"%s --scheduler wlc\n%s", command, next)
 	case !slices.Contains(a.Schedulers, p.Scheduler):
 		return fault.Hint(fault.New(fault.Usage, "%[1]s: %[3]s does not support scheduler %[2]q, only %[4]s", p, p.Scheduler, a.Engine, joinWithAnd(a.Schedulers)),
 			"%s --scheduler %s", command, a.Schedulers[0])
@@ -191,7 +191,7 @@ func (a *Ability) validate(p *Policy, command string) error {
 			"%s --server-port %d", command, p.Port)
 	case p.Check.Proxy && forwarding != Proxy:
 		return fault.Hint(fault.New(fault.Usage, "%s: forwarding %s cannot send a PROXY header, but the health check is set to send one", p, forwarding),
-			"omit --proxy-protocol, or switch the engine: iwx-lb engine haproxy")
+			"%s --proxy-protocol off\n%s", command, next)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"net/netip"
 	"reflect"
 	"strings"
 	"testing"
@@ -88,7 +89,7 @@ func TestValidate(t *testing.T) {
 			"http on 192.0.2.10: web1 has a weight but is not one of the policy's servers", "iwx-lb edit http --vip 192.0.2.10 --weight web1=100"},
 		{"ipvs", func(p *Policy) { p.Scheduler = BySite },
 			"http on 192.0.2.10: ipvs does not support scheduler site, because it cannot read host names",
-			"use HAProxy: iwx-lb engine haproxy\nor another scheduler: iwx-lb edit http --vip 192.0.2.10 --scheduler wlc"},
+			"iwx-lb edit http --vip 192.0.2.10 --scheduler wlc\nor switch the engine: iwx-lb engine haproxy"},
 		{"haproxy", func(p *Policy) { p.Scheduler = "lblc" },
 			`http on 192.0.2.10: haproxy does not support scheduler "lblc", only wlc, rr, wrr, lc, sh and site`, "iwx-lb edit http --vip 192.0.2.10 --scheduler wlc"},
 		{"haproxy", func(p *Policy) { p.Forwarding = Direct },
@@ -98,7 +99,7 @@ func TestValidate(t *testing.T) {
 		{"ipvs", func(p *Policy) { p.ServerPort, p.Forwarding = 8080, NAT }, "", ""},
 		{"haproxy", func(p *Policy) { p.ServerPort = 8080 }, "", ""},
 		{"ipvs", func(p *Policy) { p.Check.Proxy = true },
-			"http on 192.0.2.10: forwarding dr cannot send a PROXY header, but the health check is set to send one", "omit --proxy-protocol, or switch the engine: iwx-lb engine haproxy"},
+			"http on 192.0.2.10: forwarding dr cannot send a PROXY header, but the health check is set to send one", "iwx-lb edit http --vip 192.0.2.10 --proxy-protocol off\nor switch the engine: iwx-lb engine haproxy"},
 		{"ipvs", func(p *Policy) { p.Persistence = 1500 * time.Millisecond },
 			"http on 192.0.2.10: persistence 1.5s is not a whole number of seconds from 0s to 744h0m0s", "iwx-lb edit http --vip 192.0.2.10 --persistence 300s"},
 		{"ipvs", func(p *Policy) { p.Fallback = "none" },
@@ -173,8 +174,31 @@ func TestUseEngine(t *testing.T) {
 	if _, changed, err := is.UseEngine("haproxy"); changed || err != nil {
 		t.Error(changed, err)
 	}
+	is.Policies[0].Scheduler = BySite
+	const hint = "iwx-lb edit http --vip 192.0.2.10 --scheduler wlc\nthen: iwx-lb engine ipvs"
+	if _, _, err := is.UseEngine("ipvs"); fault.HintOf(err) != hint {
+		t.Errorf("%v: %s", err, fault.HintOf(err))
+	}
 	v.Setup.Policies[0].Scheduler = "lblc"
 	if is, _, err := v.Setup.UseEngine("haproxy"); err == nil || is.Engine != "ipvs" {
 		t.Errorf("%v %v", is, err)
+	}
+}
+
+func TestSplitsClients(t *testing.T) {
+	for name, edit := range map[string]func(*Setup){
+		"ipvs":           func(*Setup) {},
+		"haproxy":        func(s *Setup) { s.Engine = "haproxy" },
+		"external":       func(s *Setup) { s.External = true },
+		"no persistence": func(s *Setup) { s.Policies[1].Persistence = 0 },
+	} {
+		s := Setup{Engine: "ipvs"}
+		for _, port := range []uint16{80, 443} {
+			s.Policies = append(s.Policies, Policy{VIP: netip.MustParseAddr("192.0.2.10"), Port: port, Persistence: time.Minute})
+		}
+		edit(&s)
+		if got := s.SplitsClients(s.Policies[0]); got != (name == "ipvs") {
+			t.Errorf("%s: %v", name, got)
+		}
 	}
 }

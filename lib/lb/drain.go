@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -28,9 +29,18 @@ func (v *View) reportExternalDrain(p *Policy, m *member, r *MemberReport) {
 	noticed := slices.ContainsFunc(v.Setup.Drains, func(d Drain) bool {
 		return d.Server == m.ID && (d.Service == "" || d.Service == p.Name()) && v.Now.Sub(d.Since).Abs() >= DrainNotice(p.Check)
 	})
-	open, counted := m.Drained[p.Name()]
-	r.Active, r.Unnoticed = open, !noticed || m.Drained != nil && !counted && m.used.addr.IsValid()
-	r.Uncounted = m.Drained == nil && !(m.verdict.State == health.Down && m.verdict.Last.Silent())
+	pulse := cmp.Or(m.Pulse, &health.Pulse{})
+	open, counted := pulse.Drained[p.Name()]
+	r.Active, r.Unnoticed = open, !noticed || pulse.Drained != nil && !counted && m.used.addr.IsValid()
+	r.Uncounted = pulse.Drained == nil && !(m.verdict.State == health.Down && m.verdict.Last.Silent())
+	r.Unasked = slices.Contains(pulse.Unasked, p.Name()) && !v.refuses(p, m)
+}
+
+// refuses reports whether a server is known to accept no connections for a policy. A fallback that is not a member is
+// not checked, so only its listening sockets tell.
+func (v *View) refuses(p *Policy, m *member) bool {
+	return m == nil || m.Pulse != nil && (m.grade == dead || !p.HasMember(m.ID)) &&
+		!m.Pulse.ListensAt(m.used.addr) && !(v.Setup.KeepsVIP(p) && m.Pulse.ListensAt(p.Key()))
 }
 
 // drainPending reports whether the balancer may still send new connections to a member that should be drained.
@@ -48,6 +58,7 @@ type DrainProgress struct {
 	Pending   bool     // the balancer may not have stopped sending it new connections yet
 	Uncounted bool     // see MemberReport
 	Open      []string // its connections: "http on 192.0.2.10: 3"
+	Unasked   []string // the services for which an external balancer may ignore the drain
 	Serves    []string // the services that it keeps serving as their fallback
 	Emptied   []string // its other services that have no member left
 }
@@ -59,13 +70,17 @@ func (r *Report) DrainProgress(id string, services []string) DrainProgress {
 		s := &r.Services[i]
 		j := slices.IndexFunc(s.Members, func(m MemberReport) bool { return m.Server == id })
 		name := fmt.Sprintf("%s on %s", s.Policy.Name(), s.Policy.VIP)
+		fallback := id == ManagerID && s.InForce == string(ToManager)
 		switch {
 		case len(services) > 0 && !slices.Contains(services, s.Policy.Name()):
-		case id == ManagerID && s.InForce == string(ToManager):
+		case fallback && !s.Refused:
 			d.Serves = append(d.Serves, name)
 		case j >= 0:
 			m := &s.Members[j]
-			d.Pending, d.Uncounted = d.Pending || m.drainPending(), d.Uncounted || m.Uncounted
+			d.Pending, d.Uncounted = d.Pending || m.drainPending() && (!fallback || r.External), d.Uncounted || m.Uncounted
+			if m.Unasked {
+				d.Unasked = append(d.Unasked, name)
+			}
 			if m.Active > 0 {
 				d.Open = append(d.Open, fmt.Sprintf("%s: %d", name, m.Active))
 			}

@@ -178,10 +178,29 @@ func TestExternalDrain(t *testing.T) {
 		"complete":                           {time.Hour, map[string]int{"http": 0}, DrainProgress{}},
 	} {
 		v := scene(1).tell("ud")
-		v.Setup.External, v.Setup.Drains[0].Since, v.Servers[1].Drained = true, epoch.Add(-c.age), c.counts
+		v.Setup.External, v.Setup.Drains[0].Since, v.Servers[1].Pulse = true, epoch.Add(-c.age), &health.Pulse{Drained: c.counts}
 		_, services := v.Desired()
 		if got := (&Report{Services: services}).DrainProgress("id1", nil); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}
+
+func TestDrainOfDeadFallback(t *testing.T) {
+	for _, manager := range []facts{{role: "drained", check: "refused"}, {role: "no member", check: "unknown"}} {
+		for listener, serves := range map[string]bool{"0.0.0.0:25": false, "0.0.0.0:80": true, "192.0.2.10:80": true} {
+			v := viewOf([]facts{manager, {role: "member", check: "refused"}}, ToManager)
+			v.Servers[0].Pulse = &health.Pulse{Listening: []netip.AddrPort{netip.MustParseAddrPort(listener)}}
+			v.Actual, _ = v.Desired()
+			_, services := v.Desired()
+			report := Report{Services: services}
+			if got := report.DrainProgress(ManagerID, nil); got.Pending || (got.Serves != nil) != serves {
+				t.Errorf("%+v, listening at %s: %+v", manager, listener, got)
+			}
+			services[0].Members[0].Active = 1
+			if !serves && manager.role == "drained" && report.DrainProgress(ManagerID, nil).Open == nil {
+				t.Error("the drain does not wait for the last connection")
+			}
 		}
 	}
 }

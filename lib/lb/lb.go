@@ -164,7 +164,7 @@ type Server struct {
 	// Blocked has the paths by which the server must get no clients, whatever its checks say.
 	Blocked map[Path]Block
 
-	Drained map[string]int // see health.Pulse
+	Pulse *health.Pulse // nil without a recent one
 }
 
 // Path is a way for clients to reach a server.

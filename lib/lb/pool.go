@@ -56,6 +56,7 @@ func (v *View) Desired() (Table, []ServiceReport) {
 			}
 		}
 		reports[i] = ServiceReport{Policy: *p, Members: make([]MemberReport, len(pool.members)), InForce: string(fallback)}
+		reports[i].Refused = fallback == ToManager && v.refuses(p, pool.manager())
 		for j, m := range pool.members {
 			r := MemberReport{
 				Server: m.ID, Name: m.Name, Addr: m.used.addr, Manager: m.Manager, Verdict: m.verdict,

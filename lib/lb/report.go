@@ -38,6 +38,7 @@ type ServiceReport struct {
 	Policy  Policy         `json:"policy"`
 	Members []MemberReport `json:"members"`
 	InForce string         `json:"standby,omitempty"` // the Fallback, while no real server is left
+	Refused bool           `json:"refused,omitempty"` // that is the manager, where the service is dead too
 }
 
 // MemberReport is one real server of a policy.
@@ -63,6 +64,7 @@ type MemberReport struct {
 	// These describe a drain behind an external balancer.
 	Unnoticed bool `json:"unnoticed,omitempty"` // the balancer may not have seen it yet
 	Uncounted bool `json:"uncounted,omitempty"` // the server does not report its connections
+	Unasked   bool `json:"unasked,omitempty"`   // no balancer checks the health endpoint
 }
 
 // addrs returns all addresses at which the member is, or was, reached.

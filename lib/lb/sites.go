@@ -76,6 +76,12 @@ func (s *Setup) SharedClients(p *Policy) netip.AddrPort {
 	return secure.Key()
 }
 
+// SplitsClients reports whether a client should keep one server for HTTP and HTTPS, but the engine cannot ensure it.
+// IPVS would need one pool for both ports, without their separate checks, weights and drains.
+func (s *Setup) SplitsClients(p Policy) bool {
+	return s.Engine == "ipvs" && !s.External && len(p.Only) != 1 && s.SharedClients(&p).IsValid()
+}
+
 // ServerIDs hands out HAProxy's IDs for the servers of one pool. An ID decides which sites a server gets, and identifies
 // it in a shared table of clients, so it must be the same in every pool and on every manager.
 type ServerIDs map[int]bool

@@ -48,12 +48,14 @@ type Server struct {
 	spec      Spec
 	readiness Readiness
 	checker   *health.Checker
+	refusals  map[Service][]time.Time // the latest requests for each drained service
 	ready     sync.Once
 }
 
 // Run checks the services in the background and serves the results over HTTP, until ctx is done or one of the
 // two fails.
 func (s *Server) Run(ctx context.Context) error {
+	s.refusals = map[Service][]time.Time{}
 	s.checker = &health.Checker{Probe: s.Probe, Now: s.Now, Log: s.Log, Changed: func(string, health.Verdict, health.Verdict) {}}
 	if err := s.read(); err != nil {
 		return err
@@ -151,7 +153,7 @@ func (s *Server) read() error {
 func (s *Server) view() *snapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return &snapshot{spec: s.spec, readiness: s.readiness, verdicts: s.checker.Verdicts()}
+	return &snapshot{spec: s.spec, readiness: s.readiness, verdicts: s.checker.Verdicts(), noteCheck: s.noteCheck}
 }
 
 // Answer is the state of one service.
@@ -165,6 +167,7 @@ type Answer struct {
 type statusJSON struct {
 	Version  int      `json:"version"`
 	Services []Answer `json:"services"`
+	Noticed  []string `json:"noticed,omitempty"` // the drained services that a balancer keeps checking
 }
 
 // snapshot holds everything that answers depend on, at one moment.
@@ -172,6 +175,7 @@ type snapshot struct {
 	spec      Spec
 	readiness Readiness
 	verdicts  map[string]health.Verdict
+	noteCheck func(path string) []string
 }
 
 // target returns the service for the checker.
@@ -225,9 +229,10 @@ func (v *snapshot) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "only GET and HEAD are allowed", http.StatusMethodNotAllowed)
 	case r.URL.Path == "/":
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(statusJSON{1, append([]Answer{}, v.answers()...)}) // the client may be gone
+		_ = json.NewEncoder(w).Encode(statusJSON{1, append([]Answer{}, v.answers()...), v.noteCheck("/")}) // the client may be gone
 	default:
 		// One service: the status is for programs, and the line for people.
+		v.noteCheck(r.URL.Path)
 		list := v.answers()
 		i := slices.IndexFunc(list, func(a Answer) bool { return "/"+a.Service == r.URL.Path })
 		switch {

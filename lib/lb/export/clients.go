@@ -6,25 +6,32 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"iwx/lib/lb"
 	"iwx/lib/sys/wait"
 )
 
-// openLimit is how long a port for the PROXY protocol may take to open: the servers may just have got the order.
+// openLimit is how long a port for the PROXY protocol may take to open after a server has reloaded the service.
 const openLimit = 5 * time.Second
 
 // PassClientAddresses prepares the plan for a balancer that opens its own connections. It moves each named service to
 // its port for the PROXY protocol if that is open on all members, and adds a warning for each service whose servers will
 // see the balancer's address instead. trusted says whether the servers believe an external balancer's reports at all.
-func (p *Plan) PassClientAddresses(ctx context.Context, trusted bool) {
+// At the first closed port, it calls settle, which waits until the servers have applied the current settings.
+func (p *Plan) PassClientAddresses(ctx context.Context, trusted bool, settle func()) {
 	if !trusted {
 		p.Warnings = append(p.Warnings, "the servers will see the balancer's address instead of the clients'; set lb.proxies, run iwx-lb external on, and export again")
 		return
 	}
-	patience, cancel := context.WithTimeout(ctx, openLimit)
+	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
+	patience := sync.OnceValue(func() context.Context {
+		settle()
+		time.AfterFunc(openLimit, cancel)
+		return waiting
+	})
 	for i := range p.Services {
 		s := &p.Services[i]
 		known := slices.IndexFunc(lb.Proxiable(), func(service lb.Service) bool { return service.Port == s.Policy.Port })
@@ -33,10 +40,9 @@ func (p *Plan) PassClientAddresses(ctx context.Context, trusted bool) {
 		}
 		port, why := lb.Proxiable()[known].ProxyPort(), "it has a --server-port, but no --proxy-protocol"
 		if s.Policy.ServerPort == s.Policy.Port {
-			_ = wait.Until(patience, wait.Every(200*time.Millisecond), func() (bool, error) { // why has the result
-				why = p.service(s).closed(ctx, port)
-				return why == "", nil
-			})
+			for why = p.service(s).closed(ctx, port); why != "" && patience().Err() == nil; why = p.service(s).closed(ctx, port) {
+				_ = wait.Sleep(ctx, 200*time.Millisecond) // patience ends with ctx
+			}
 		}
 		if why != "" {
 			p.Warnings = append(p.Warnings, fmt.Sprintf("%s: the servers will see the balancer's address instead of the clients', because %s; see CLIENT ADDRESSES in iwx-balancing(7)", &s.Policy, why))

@@ -66,7 +66,7 @@ func (p *Plan) Config(format string) ([]byte, error) {
 		Services, HTTP, Streams []virtualService // Streams: those that nginx passes through
 		BySite                  bool
 		Names                   []siteName
-	}{BySite: p.Sites != nil, Names: p.siteNames(), Cluster: p.Cluster, Warnings: p.Warnings, CDN: p.CDN, Services: services}
+	}{BySite: p.Sites != nil, Names: p.siteNames(format == "nginx"), Cluster: p.Cluster, Warnings: p.Warnings, CDN: p.CDN, Services: services}
 	for _, s := range services {
 		if s.Check.Kind == health.HTTP {
 			data.HTTP = append(data.HTTP, s)

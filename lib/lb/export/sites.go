@@ -22,7 +22,8 @@ func (n siteName) Suffix() string {
 
 // siteNames returns the exceptions to the exports' rule, which hashes a name without "www.". That rule keeps the list
 // short, and covers sites that are added after the export. Of several matches, the last is the closest.
-func (p *Plan) siteNames() []siteName {
+// With all, it returns every name: nginx ignores case only in the names that it looks up.
+func (p *Plan) siteNames(all bool) []siteName {
 	if p.Sites == nil {
 		return nil
 	}
@@ -38,7 +39,7 @@ func (p *Plan) siteNames() []siteName {
 		}
 	}
 	names = slices.DeleteFunc(names, func(n siteName) bool {
-		return strings.TrimPrefix(n.Name, "www.") == n.Domain &&
+		return !all && strings.TrimPrefix(n.Name, "www.") == n.Domain &&
 			!slices.ContainsFunc(wildcards, func(w siteName) bool { return strings.HasSuffix(n.Name, w.Suffix()) })
 	})
 	shortestFirst := func(a, b siteName) int { return cmp.Or(len(a.Name)-len(b.Name), cmp.Compare(a.Name, b.Name)) }

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/lb/export"
 	"iwx/lib/lb/health"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/testenv"
 )
 
@@ -50,22 +51,35 @@ func TestBySite(t *testing.T) {
 				})
 				return name
 			}
-			// usual returns the server that gets at least three quarters of a host's connections. HAProxy passes a few
-			// on, when it has not yet noticed that the previous one was closed.
+			// usual returns the server that gets all of a host's connections, if there is one.
 			usual := func(host string) string {
 				counts := map[string]int{}
 				for i := range 40 {
 					name := string(get(plan.Services[i%2].Policy, host))
-					if counts[name]++; counts[name] == 30 {
+					if counts[name]++; counts[name] == 40 {
 						return name
 					}
 				}
 				return ""
 			}
 			home := usual("a.test")
-			for host, want := range map[string]string{"www.a.test": home, "Alias.test": home, "x.y.alias.test": home, "big.test": ""} {
+			for host, want := range map[string]string{"www.a.test": home, "A.test": home, "a.TEST": home, "WWW.a.Test": home, "Alias.test": home, "x.y.alias.test": home, "big.test": ""} {
 				if got := usual(host); got != want || home == "" {
 					t.Errorf("%s goes to %q, want %q", host, got, want)
+				}
+			}
+			if format != "haproxy" {
+				return
+			}
+			secure := lists.Find(plan.Services, func(r lb.ServiceReport) bool { return r.Policy.Service == "https" })
+			for _, want := range []string{home, ""} { // Each browser opens six connections.
+				for range 6 {
+					conn, err := tls.Dial("tcp", secure.Policy.Key().String(), &tls.Config{ServerName: "a.test", InsecureSkipVerify: true})
+					check(t, err)
+					defer conn.Close()
+				}
+				if got := usual("a.test"); got != want || usual("quiet.test") == "" {
+					t.Errorf("with open connections, a.test goes to %q, want %q, or a quiet site is spread", got, want)
 				}
 			}
 		})

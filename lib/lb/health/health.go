@@ -119,6 +119,7 @@ type Pulse struct {
 	// Drained has the number of open connections of each drained service, once an external balancer has had time to
 	// notice the drain. It is nil without such a balancer, and from version 0.1.
 	Drained map[string]int `json:"drained,omitzero"`
+	Unasked []string       `json:"unasked,omitempty"` // those of them for which no balancer checks the health endpoint
 
 	// Busy has the domains of the sites whose workers have recently all been busy: true while they still are.
 	Busy map[string]bool `json:"busy,omitempty"`

@@ -22,7 +22,7 @@ const (
 type Watcher struct {
 	Watch    func(ctx context.Context) (Watch, error)            // what to watch; called once a second
 	Broken   func() map[string]string                            // returns Pulse.Broken; called once a second; may be nil
-	Drained  func() map[string]int                               // returns Pulse.Drained; called once a second; may be nil
+	Drained  func() (map[string]int, []string)                   // returns Pulse.Drained and Unasked; called once a second; may be nil
 	Busy     func() map[string]bool                              // returns Pulse.Busy; may be nil
 	SelfTest func() *health.SelfTest                             // may be nil
 	Report   func(ctx context.Context, pulse health.Pulse) error // gets a deadline; called by one goroutine
@@ -34,6 +34,7 @@ type Watcher struct {
 	watch    Watch
 	broken   map[string]string
 	drained  map[string]int
+	unasked  []string
 	asked    time.Time     // when Watch was last called
 	last     *health.Pulse // the last report; nil: there was none, or it failed
 	took     time.Duration // of the last reading
@@ -88,7 +89,7 @@ func (w *Watcher) readAndReport(ctx context.Context) error {
 			w.broken = w.Broken()
 		}
 		if w.Drained != nil {
-			w.drained = w.Drained()
+			w.drained, w.unasked = w.Drained()
 		}
 	}
 	if w.watch.Empty() {
@@ -98,7 +99,7 @@ func (w *Watcher) readAndReport(ctx context.Context) error {
 
 	began := w.Now()
 	pulse, err := w.reader.Read(w.watch)
-	pulse.Broken, pulse.Drained = w.broken, w.drained
+	pulse.Broken, pulse.Drained, pulse.Unasked = w.broken, w.drained, w.unasked
 	w.took = w.Now().Sub(began)
 	if err != nil {
 		return err

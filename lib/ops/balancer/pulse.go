@@ -79,7 +79,7 @@ func (b *balancer) view() lb.View {
 		last, known := b.pulses[s.ID]
 		if known && b.Now().Sub(last.at) < staleAfter {
 			s.Unfit = cmp.Or(s.Unfit, w.setup.MissingVIP(s, &last.pulse))
-			s.Broken, s.Drained, s.Busy = last.pulse.Broken, last.pulse.Drained, last.pulse.Busy
+			s.Broken, s.Busy, s.Pulse = last.pulse.Broken, last.pulse.Busy, &last.pulse
 		}
 	}
 	return lb.View{Setup: w.setup, Sites: w.sites, Servers: servers, Verdicts: b.checker.Verdicts(), SharePorts: w.config.LB.SharePorts && !b.Sandboxed()}

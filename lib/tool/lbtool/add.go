@@ -92,6 +92,8 @@ func (v *addVerb) Run(c *cli.Context, b *balancing) error {
 		c.Notef("%s", advice.text)
 		c.Hint(advice.hint + ": iwx-lb edit " + strings.Join(names, " ") + " " + advice.flag)
 	}
+	v.warnPersistence(c, added)
+	b.warnSplitClients(c, added)
 	b.warnIdle(c)
 	return nil
 }

@@ -55,6 +55,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 		c.Notef("changed %s", policyNames(edited))
 		v.warnUnusedHTTPFlags(c, edited)
 		v.warnPersistence(c, edited)
+		b.warnSplitClients(c, edited)
 		b.warnIdle(c)
 	}
 	return nil

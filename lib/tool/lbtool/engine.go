@@ -22,5 +22,9 @@ func (v *engineVerb) Run(c *cli.Context, b *balancing) error {
 			{Name: "forwarding", Value: func(a lb.Ability) any { return forwardings(a) }},
 		}}.Write(c, v.Output, lb.Abilities())
 	}
-	return engines.Choose(c, b.Balancing, v.Name)
+	err := engines.Choose(c, b.Balancing, v.Name)
+	if err == nil {
+		b.warnSplitClients(c, b.Setup.Policies)
+	}
+	return err
 }

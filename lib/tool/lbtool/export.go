@@ -3,11 +3,13 @@ package lbtool
 import (
 	"net/netip"
 	"slices"
+	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/lb/export"
 	"iwx/lib/ops/balancer"
+	"iwx/lib/site/realip"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 )
@@ -47,7 +49,12 @@ func (v *exportVerb) Run(c *cli.Context, b *balancing) error {
 		plan.Endpoint = uint16(b.Config.LB.EndpointPort)
 	}
 	if v.Format == "haproxy" || v.Format == "nginx" {
-		plan.PassClientAddresses(c, b.Setup.External && len(b.Config.LB.TrustedProxies()) > 0)
+		plan.PassClientAddresses(c, b.Setup.External && len(b.Config.LB.TrustedProxies()) > 0, func() {
+			defer b.AnnounceIfSlow("wait for the servers to open their ports for the PROXY protocol")()
+			if err := b.AwaitItems(c, 30*time.Second, realip.Kind); err != nil {
+				c.Warnf("%s", fault.Message(err))
+			}
+		})
 	}
 	for _, warning := range plan.Warnings {
 		c.Warnf("%s", warning)

@@ -5,6 +5,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/lb"
+	"iwx/lib/lb/haproxy"
 	"iwx/lib/sys/human"
 )
 
@@ -18,6 +19,11 @@ func (v *externalVerb) Run(c *cli.Context, b *balancing) error {
 	if b.Setup.External == on {
 		c.Notef("external balancing is already %s; nothing changed", v.Switch)
 		return nil
+	}
+	if !on && b.Setup.RoutesBySite() {
+		if err := haproxy.Available(b.Paths, true); err != nil {
+			return err
+		}
 	}
 	err := b.Change(c, func(setup *lb.Setup) error {
 		setup.External = on

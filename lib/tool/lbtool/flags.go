@@ -128,7 +128,15 @@ func (f *policyFlags) warnPersistence(c *cli.Context, policies []lb.Policy) {
 	both := lists.Filter(policies, func(p lb.Policy) bool { return p.Scheduler == lb.BySite && p.Persistence > 0 })
 	if len(both) > 0 && (f.Scheduler != "" || f.Persistence != nil) {
 		c.Warnf("%s: persistence overrides scheduler site, so a client gets the same server for every site", policyNames(both))
-		c.Hint("if sessions are shared, repeat the command with --persistence 0; see SESSIONS in iwx-balancing(7)")
+		c.Hint("if sessions are shared: iwx-lb edit web --persistence 0; see SESSIONS in iwx-balancing(7)")
+	}
+}
+
+// warnSplitClients warns if the persistence of one of the policies does not cover both HTTP and HTTPS.
+func (b *balancing) warnSplitClients(c *cli.Context, policies []lb.Policy) {
+	if slices.ContainsFunc(policies, b.Setup.SplitsClients) {
+		c.Warnf("with ipvs, persistence is per port, so a visitor may get different servers for HTTP and HTTPS")
+		c.Hint("if sessions span both: iwx-lb engine haproxy")
 	}
 }
 

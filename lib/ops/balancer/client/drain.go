@@ -67,6 +67,8 @@ func (d Drain) Begin(ctx context.Context, b *Balancing) error {
 		b.Warnf("%s", d.stillServes(progress))
 	case !changed:
 		b.Notef("%s: already drained; nothing changed", d)
+	case b.Setup.External:
+		b.Notef("%s: gets no new connections once the external balancer follows", d)
 	default:
 		b.Notef("%s: gets no new connections", d)
 	}
@@ -153,11 +155,12 @@ func (d Drain) Wait(ctx context.Context, b *Balancing, limit time.Duration) erro
 	case last.Uncounted:
 		return fault.Hint(fault.New(fault.Failed, "%s %s; it stays drained", d.Node, uncounted),
 			"check that it is reachable and runs iwx 0.2 or later: iwx-node show %s", d.Node)
+	case last.Unasked != nil:
+		return fault.Hint(fault.New(fault.Unhealthy, "%s is idle, but may get new connections: no balancer checks its health endpoint for %s",
+			d.Node, human.JoinAtMost(last.Unasked, 5)),
+			"unless you have done so, load a new export into the balancer: iwx-lb export\nsee Draining in iwx-balancing(7)")
 	}
 	b.Notef("%s: all connections have closed", d)
-	if b.Setup.External {
-		b.Notef("hint: a balancer that does not check the health endpoint, such as nginx, needs a new export: iwx-lb export")
-	}
 	return nil
 }
 
