@@ -19,6 +19,8 @@ import (
 // host), so it never sends a request on a connection that is about to close.
 const keepAlive = 3 * time.Second
 
+const closing = "\r\nConnection: close\r\n"
+
 // serveApplication is serve for a web application. Once ctx ends, it waits up to Drain for requests, but not for
 // WebSockets: the application closes those when it is told to stop.
 func (r *Relay) serveApplication(ctx context.Context) error {
@@ -116,7 +118,6 @@ func converse(ctx context.Context, client, server *socket, upgraded func()) erro
 			_, err = io.Copy(io.Discard, out)
 			return err
 		}
-		const closing = "\r\nConnection: close\r\n"
 		last, delimited := response.Close, response.ContentLength >= 0 || response.TransferEncoding != nil
 		switch head, _, _ := bytes.Cut(held.data, []byte("\n\r\n")); {
 		case !bytes.HasPrefix(head, []byte("HTTP/1.")) || bytes.HasPrefix(head, []byte("HTTP/1.1 1")):

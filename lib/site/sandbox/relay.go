@@ -42,6 +42,7 @@ type Relay struct {
 	Drain time.Duration // the time for its last requests
 
 	refusals refusals
+	apache   backends
 }
 
 // Run relays until ctx ends, then lets the open connections finish and stops the server. It fails if the
@@ -74,10 +75,13 @@ func (r *Relay) Run(ctx context.Context) error {
 		conn, err := net.Dial("tcp", RelayAddress)
 		return err == nil && conn.Close() == nil, nil
 	})
-	if err == nil && r.Port != 0 {
-		err = r.serveApplication(running)
-	} else if err == nil {
-		err = r.serve(running)
+	if err == nil { // On this goroutine's locked thread, every connection would cost two thread switches.
+		serve, served := r.serve, make(chan error)
+		if r.Port != 0 {
+			serve = r.serveApplication
+		}
+		go func() { served <- panics.Catch(func() error { return serve(running) }) }()
+		err = <-served
 	}
 	if running.Err() == nil || ctx.Err() != nil {
 		_ = server.Process.Signal(syscall.SIGTERM) // it may have exited
@@ -94,8 +98,10 @@ func (r *Relay) Run(ctx context.Context) error {
 
 // serve accepts connections until ctx ends, and returns when all of them are closed.
 func (r *Relay) serve(ctx context.Context) error {
-	// TLS 1.2 resumes a session without any public-key operation. The peer is the site's own process.
-	config := &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, ClientSessionCache: tls.NewLRUClientSessionCache(1)}
+	r.apache = backends{address: RelayAddress, idle: make(chan *backend, 8)}
+	if r.TLS { // TLS 1.2 resumes a session without any public-key operation. The peer is the site's own process.
+		r.apache.tls = &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, ClientSessionCache: tls.NewLRUClientSessionCache(1)}
+	}
 	context.AfterFunc(ctx, func() { r.Listener.Close() })
 	r.refusals.seed = maphash.MakeSeed()
 	var open sync.WaitGroup
@@ -125,14 +131,7 @@ func (r *Relay) serve(ctx context.Context) error {
 				} else if key != 0 {
 					defer r.refusals.time(start[:n])()
 				}
-				server, err := net.Dial("tcp", RelayAddress)
-				if err != nil {
-					return err
-				}
-				if r.TLS {
-					server = tls.Client(server, config)
-				}
-				return r.join(client, server, start[:n], func(head []byte) {
+				return r.join(client, start[:n], func(head []byte) {
 					if release(); key != 0 && !isProbe {
 						r.refusals.note(key, head)
 					}
@@ -154,20 +153,29 @@ const (
 	fetchLimit  = 10 * time.Second
 )
 
-// join copies between two connections until the server is done, and closes that one. request has what was already read
-// from the client. It calls responding when the response begins: from then on, the visitor sets the pace.
-func (r *Relay) join(client, server net.Conn, request []byte, responding func(head []byte)) error {
+// join passes one request to the server, and its response back. request has what was already read from the client. It
+// calls responding when the response begins: from then on, the visitor sets the pace.
+func (r *Relay) join(client net.Conn, request []byte, responding func(head []byte)) error {
+	b, size, err := r.apache.send(request)
+	if err != nil {
+		return err
+	}
+	server, response := b.conn, b.in
+	if size > 0 {
+		head, _ := response.Peek(response.Buffered())
+		responding(head)
+		return r.apache.deliver(b, client, size)
+	}
+	defer readers.Put(response)
 	defer server.Close()
 	received := make(chan struct{})
 	go panics.Catch(func() error {
 		defer close(received)
-		_, _ = server.Write(request)
 		_, _ = io.Copy(server, client) // the server may respond without reading the body
 		_ = closeWrite(server)
 		_, err := io.Copy(io.Discard, client)
 		return err
 	})
-	response := bufio.NewReader(server)
 	head, err := finalHead(client, response)
 	if err != nil {
 		return err

@@ -43,11 +43,11 @@ func ApacheConfig(paths host.Paths, f vhost.Fields, php string, tasks int64) (st
 	var b strings.Builder
 	err = t.Execute(&b, struct {
 		vhost.Fields
-		Modules, Scratch, Listen, PEM, Chunked, SourceHeader, Stranger, Probe string
-		Threads, Processes, AllThreads                                        int
+		Modules, Scratch, Listen, PEM, Chunked, SourceHeader, Stranger, Probe, Keep string
+		Threads, Processes, AllThreads                                              int
 	}{
 		f, vhost.ApacheModules(paths.Root), paths.SiteScratch, sandbox.RelayAddress, ApacheCertificate, ChunkedSuffix, sandbox.SourceHeader,
-		sandbox.Stranger, sandbox.Probe, site.ApacheThreads, processes, processes * site.ApacheThreads,
+		sandbox.Stranger, sandbox.Probe, sandbox.Keep, site.ApacheThreads, processes, processes * site.ApacheThreads,
 	})
 	b.WriteString(vhost.UseRefresh(paths.Root, paths.SiteRun))
 	return vhost.WithRoot(paths.Root, b.String()), err

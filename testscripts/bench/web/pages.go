@@ -18,7 +18,7 @@ import (
 const (
 	pageTurns     = 5 // that each side gets for one figure
 	pagesPerTurn  = 10
-	filesPerTurn  = 100
+	filesPerTurn  = 400
 	stoppedSites  = 10
 	stoppedRounds = 3
 )
@@ -45,7 +45,7 @@ func (s *side) visit(ctx context.Context, p page, n, sites int) (cpu, elapsed ti
 
 // pages measures what WordPress pages cost, and writes the README's tables. Without parts, it measures all of them.
 func (f *field) pages(ctx context.Context, readme io.Writer, parts ...string) error {
-	all := []string{"warm", "stopped", "cache", "floods", "many"}
+	all := []string{"static", "warm", "stopped", "cache", "floods", "many"}
 	for _, part := range parts {
 		if !slices.Contains(all, part) {
 			return fmt.Errorf("pages has no part %q; choose from %s", part, strings.Join(all, ", "))
@@ -65,6 +65,11 @@ func (f *field) pages(ctx context.Context, readme io.Writer, parts ...string) er
 	}
 	if err := c.installWordPress(ctx, debian.host); err != nil {
 		return err
+	}
+	if wanted("static") {
+		if err := f.static(ctx, readme, &side{server: debian, domains: []string{single}}); err != nil {
+			return err
+		}
 	}
 	if wanted("warm") || wanted("stopped") {
 		if err := f.compare(ctx, readme, &side{server: debian, domains: []string{single}}, wanted); err != nil {
@@ -144,7 +149,7 @@ func (c *cluster) panel(ctx context.Context, of *side) (*side, error) {
 	return &side{server: s, domains: of.domains}, err
 }
 
-// warm prints the CPU time of a page that has been requested before, for each number of sites, and that of a static file.
+// warm prints the CPU time of a page that has been requested before, for each number of sites.
 func (c *cluster) warm(ctx context.Context, readme io.Writer, sizes []int, debian, limited, own *side) error {
 	panel, err := c.panel(ctx, limited)
 	if err != nil {
@@ -159,12 +164,7 @@ func (c *cluster) warm(ctx context.Context, readme io.Writer, sizes []int, debia
 		fmt.Fprintln(readme)
 	}
 	fmt.Fprint(readme, "| CPU time per request | Debian, one site | panel | iwx | iwx, `--htaccess own` |\n|---|---|---|---|---|\n")
-	_, again, err := alternate(ctx, sides, stylesheet(), load.Count(filesPerTurn), 1)
-	if err != nil {
-		return err
-	}
-	row("static file", again)
-	var first []time.Duration
+	var first, again []time.Duration
 	compiled := 0
 	for _, sites := range sizes {
 		for _, s := range sides {
