@@ -121,18 +121,19 @@ func (m *Mirror) apply(ctx context.Context, share, to string, at *Position, batc
 	// The copy comes first and is never empty, so the manager refuses it before anything is removed if its files are lost.
 	// The marker also carries the attributes of the top directory.
 	paths := append(slices.DeleteFunc(batch.Copy, func(p string) bool { return p == "." }), marker)
-	err := m.copy(ctx, &transfer{share: share, to: to, paths: paths, options: []string{"--ignore-times"}})
+	changed := &transfer{share: share, to: to, paths: paths, options: []string{"--ignore-times"}}
+	err := m.copy(ctx, changed)
 	if err == nil && batch.Touched != nil {
 		err = m.copy(ctx, &transfer{share: share, to: to, paths: batch.Touched})
 	}
 	// If a renamed directory has moved on since it was listed, its old copy stays until the next batch has the new one.
 	moved := func(p string) bool { return strings.HasSuffix(p, "/") && lacks(p) }
-	if at.Again = !all && !at.Again && batch.Remove != nil && slices.ContainsFunc(paths, moved); at.Again {
+	if at.Again = !all && !changed.crowded && !at.Again && batch.Remove != nil && slices.ContainsFunc(paths, moved); at.Again {
 		return cmp.Or(err, atomicfile.SyncFileSystem(to))
 	}
 	for _, name := range batch.Remove {
-		if err == nil {
-			err = remove(to, name)
+		if err == nil || changed.crowded { // Otherwise a full mirror would stay full.
+			err = cmp.Or(remove(to, name), err)
 		}
 	}
 	if err = cmp.Or(err, atomicfile.SyncFileSystem(to)); err == nil {

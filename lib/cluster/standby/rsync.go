@@ -59,6 +59,7 @@ type transfer struct {
 	paths     []string // nil for all
 	options   []string // for rsync(1)
 	copied    []string // the first maxCopied files, if the options make rsync print them after copiedPrefix
+	crowded   bool     // The manager has served it, but the disk had no room for the files.
 }
 
 const (
@@ -88,8 +89,11 @@ func (m *Mirror) copy(ctx context.Context, t *transfer) error {
 // rsync runs rsync(1) once. It talks to the manager through the connection from m.Open, and compares times to the
 // nanosecond. It stops short of filling the disk, and from then on only deletes until there is room again.
 func (m *Mirror) rsync(ctx context.Context, t *transfer, options []string) error {
-	if reserve.Check(t.to) != nil { // If this fails, Guard reports the full disk.
-		_ = m.runRsync(ctx, t, append(slices.Clone(options), "--existing", "--ignore-existing"))
+	if reserve.Check(t.to) != nil {
+		if err := m.runRsync(ctx, t, append(slices.Clone(options), "--existing", "--ignore-existing")); err != nil {
+			return err
+		}
+		t.crowded = true
 	}
 	return reserve.Guard(ctx, t.to, func(ctx context.Context) error { return m.runRsync(ctx, t, options) })
 }
