@@ -237,8 +237,10 @@ func (d *decider) decide(ctx context.Context) error {
 			}
 			f.Unfit = cmp.Or(report.Fence, f.Unfit)
 		}
-		f.Unfit = cmp.Or(f.Unfit, d.saved.Unfit)                         // a replica that had lost touch looks like any other now
-		if f.Answers && f.Health.Lasting && f.Health.Veto.Reason == "" { // The manager's log says more than the replica's connection.
+		f.Unfit = cmp.Or(f.Unfit, d.saved.Unfit) // a replica that had lost touch looks like any other now
+
+		// A broken manager's log says more than the replica's connection.
+		if f.Answers && f.Health.Lasting && f.Health.Veto.Reason == "" {
 			f.Unfit = failover.ProblemOf(d.checkSuccessor(ctx, f.Health))
 			f.Unfit, d.saved.Unfit = cmp.Or(f.Unfit, d.current().Fence), cmp.Or(f.Unfit, d.saved.Unfit)
 		}

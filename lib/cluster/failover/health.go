@@ -34,8 +34,9 @@ type Health struct {
 	Wait     string  `json:"wait,omitempty"`      // why it may still recover
 	Veto     Problem `json:"veto,omitzero"`       // why a takeover would be wrong
 
-	Sealed bool   `json:"sealed,omitempty"` // MariaDB accepts no more writes, so Log is final
-	Log    LogEnd `json:"log,omitzero"`
+	Serving bool   `json:"serving,omitempty"` // MariaDB answers
+	Sealed  bool   `json:"sealed,omitempty"`  // MariaDB accepts no more writes, so Log is final
+	Log     LogEnd `json:"log,omitzero"`
 }
 
 // LogEnd is the end of MariaDB's binary log, as read from the disk. Every confirmed commit comes before it.
@@ -79,7 +80,7 @@ func Diagnose(m History, v Vitals, now time.Duration) (_ History, h Health, rest
 	broken := v.ReadOnly != "" || v.Silent && !v.Stopped
 	m.note(v, broken, now)
 	active := v.PID != 0 && now-m.Worked < patience
-	h = Health{ReadOnly: v.ReadOnly != "", Lasting: broken && now-m.Began >= patience}
+	h = Health{Serving: !v.Silent, ReadOnly: v.ReadOnly != "", Lasting: broken && now-m.Began >= patience}
 	switch {
 	case h.ReadOnly:
 		h.Fault = "the manager's disk with " + v.ReadOnly + " is read-only"

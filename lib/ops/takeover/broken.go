@@ -72,8 +72,12 @@ func (p *promotion) compare() error {
 	spec := p.known.Spec
 	spec.Directory, _ = filepath.Rel(filepath.Join("/", p.Root), spec.Directory)
 	err := CheckSuccessor(p.Ctx, p.Server, spec, p.known.Health.Log, database.CatchUp)
+	final := p.known.Health.Sealed || !p.known.Health.Serving
+	if err == nil && p.known.Mirror.Databases && !final { // Another disk may be the broken one, so commits continue until the fence.
+		err = database.ReplicaOf(p.Server).Intact(p.Ctx, true)
+	}
 	switch {
-	case err == nil && p.known.Mirror.Databases && !p.known.DryRun:
+	case err == nil && p.known.Mirror.Databases && final && !p.known.DryRun:
 		p.replica, p.known.Mirror.Replica = true, p.Now()
 		return p.known.Mirror.Write(p.known.Spec.Directory)
 	case err == nil:

@@ -69,15 +69,18 @@ func ReportReadOnly(ctx context.Context, s *local.Server) {
 // or seals it while the standby is taking over.
 func (m *Monitor) Check(ctx context.Context, log *slog.Logger) (err error) {
 	var v failover.Vitals
-	if m.Databases && m.Spec.Armed() {
-		request := failover.DatabaseUp
-		if v = m.db.Examine(ctx); v.Absent {
+	readOnly, full := checkDisks(m.server, m.Shares)
+	if m.Databases && (m.Spec.Armed() || readOnly != "") {
+		v = m.db.Examine(ctx)
+	}
+	if v.ReadOnly, v.Full = readOnly, full; ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if request := failover.DatabaseUp; m.Databases && m.Spec.Armed() {
+		if v.Absent {
 			request = failover.DatabaseDown
 		}
 		_, _ = m.Spec.Call(ctx, failover.Standby, request) // The status reports an unreachable standby.
-	}
-	if v.ReadOnly, v.Full = checkDisks(m.server, m.Shares); ctx.Err() != nil {
-		return ctx.Err()
 	}
 	history, health, restart := failover.Diagnose(m.History, v, job.Clock())
 	switch wanted := m.Wanted != 0 && job.Clock()-m.Wanted < sealLimit; {
