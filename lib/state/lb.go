@@ -123,11 +123,15 @@ func (s *Store) ChangeBalancing(ctx context.Context, fn func(lb.Setup) (lb.Setup
 // formerSuffix follows a replaced manager's name, which serves as its ID in policies until it rejoins.
 const formerSuffix = "(replaced)"
 
-// EndPromoted is EndMembership for the node that has replaced the manager named former. The node keeps its share of the
-// sites, and does not inherit that manager's drains. Call it only after Recover. Repeating it changes nothing.
+// EndPromoted is EndMembership for the node that has replaced the manager named former. If sites are routed to
+// servers, the node keeps its share, and does not inherit that manager's drains. Call it only after Recover.
+// Repeating it changes nothing.
 func (s *Store) EndPromoted(ctx context.Context, id, former, by string, at time.Time) error {
 	return s.endMembership(ctx, id, cluster.Deleted, by, at, func(t *tx) error {
 		if n, err := first(t.nodes(`WHERE id = ? AND `+belongs, id)); n == nil {
+			return err
+		}
+		if setup, err := t.balancing(); err != nil || !setup.RoutesBySite() {
 			return err
 		}
 		return errors.Join(t.moveShare(lb.ManagerID, former+formerSuffix), t.moveShare(id, lb.ManagerID),

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"context"
 	"net/netip"
 	"slices"
@@ -194,7 +193,10 @@ func (s *Store) endMembership(ctx context.Context, id string, how cluster.Member
 	var erased int64
 	err := s.update(ctx, func(t *tx) error {
 		t.allowWhileBlocked()
-		err := cmp.Or(before(t), t.endMembership(id, string(how), by, millis(at)))
+		if err := before(t); err != nil {
+			return err
+		}
+		err := t.endMembership(id, string(how), by, millis(at))
 		if err == nil {
 			erased, err = t.eraseSettled()
 		}

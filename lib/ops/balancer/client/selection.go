@@ -1,14 +1,11 @@
 package client
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	"iwx/lib/cluster"
 	"iwx/lib/lb"
-	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
 
@@ -49,18 +46,13 @@ func (list Drains) End(ctx context.Context, b *Balancing) error {
 // Wait is Drain.Wait with one limit for all servers.
 func (list Drains) Wait(ctx context.Context, b *Balancing, limit time.Duration) error {
 	began, left := b.Now(), limit
-	var unconfirmed error // It says that a server is idle, so the others must be too.
-	err := list.each(func(d Drain) error {
+	return list.each(func(d Drain) error {
 		err := d.Wait(ctx, b, left)
 		if limit > 0 {
 			left = max(limit-b.Now().Sub(began), time.Second) // The next server needs a moment to be looked at.
 		}
-		if fault.CodeOf(err) == fault.Unhealthy {
-			unconfirmed, err = errors.Join(unconfirmed, err), nil
-		}
 		return err
 	})
-	return cmp.Or(err, unconfirmed)
 }
 
 func (list Drains) each(do func(Drain) error) error {

@@ -216,7 +216,7 @@ func (r *runner) drain(ctx context.Context, v *view, name string) error {
 		return err
 	}
 	err := drain.Wait(ctx, v.Balancing, v.Setup.DrainNotice()+r.Config.Standby.DrainTimeout)
-	if code := fault.CodeOf(err); code == fault.TimedOut || code == fault.Unhealthy || errors.Is(err, client.ErrLastServer) {
+	if fault.CodeOf(err) == fault.TimedOut || errors.Is(err, client.ErrLastServer) {
 		return nil
 	}
 	return err
