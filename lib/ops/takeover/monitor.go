@@ -122,7 +122,7 @@ func checkDisks(s *local.Server, dirs []string) (readOnly, full string) {
 			continue
 		} else if host.IsReadOnly(dir) {
 			readOnly = dir
-		} else if err == nil && disk.Free < 1<<20 {
+		} else if err == nil && disk.Full() {
 			full = dir
 		}
 	}
