@@ -49,6 +49,7 @@ type rejoinPlan struct {
 	InPlace    []string   `json:"in_place"`        // those that are mounted from the mirror, since this server was promoted
 	Disks      []string   `json:"disks,omitempty"` // those that are file systems of their own
 	Databases  bool       `json:"databases"`
+	Reserve    bool       `json:"reserve,omitempty"`
 	HandedOver bool       `json:"handed_over,omitempty"` // in a switchover, with a working MariaDB
 	Aside      string     `json:"aside"`                 // the directory for what is in the way
 }
@@ -100,7 +101,7 @@ func Rejoin(here *setup.Host, o RejoinOptions) error {
 	if err := errors.Join(atomicfile.MkdirAll(filepath.Dir(file), 0o700), atomicfile.Write(file, text, 0o600)); err != nil {
 		return err
 	}
-	for _, step := range []func() error{r.resign, r.join, r.offerDatabases, r.merge} {
+	for _, step := range []func() error{r.resign, r.keepReserve, r.join, r.offerDatabases, r.merge} {
 		if err := step(); err != nil {
 			return fault.Hint(err, "%s\nnothing has been lost; to continue: iwx-standby rejoin", fault.HintOf(err))
 		}
@@ -155,6 +156,7 @@ func (r *rejoining) makePlan() error {
 	}
 	dir := mirrorDir(r.Server)
 	r.plan = rejoinPlan{Name: r.Identity.Name, Address: r.Address, Token: token.Text(), Shares: append(ownShares(&r.Config), mailserver.Mailboxes),
+		Reserve:    atomicfile.Exists(r.Paths.Reserve),
 		HandedOver: successor.HandedOver && !database.ReplicaOf(r.Server).WasKilled(),
 		Aside:      filepath.Join(dir, "replaced", r.Now().UTC().Format("20060102T150405Z")+"-rejoin")}
 	for _, share := range r.plan.Shares {
@@ -240,6 +242,14 @@ func (r *rejoining) resign() error {
 		return database.ReplicaOf(&server).Hold()
 	}
 	return nil
+}
+
+// keepReserve enables the reserve for shared services again, which the reset has removed.
+func (r *rejoining) keepReserve() error {
+	if !r.plan.Reserve {
+		return nil
+	}
+	return atomicfile.MkdirAll(r.Paths.Reserve, 0o700)
 }
 
 // join moves this server's files into the mirror's directory, where the mounts of a node do not hide them, and joins.
