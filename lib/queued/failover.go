@@ -368,7 +368,7 @@ func (m *managerDaemon) monitor(ctx context.Context) error {
 		here.Identity = m.rules.CurrentIdentity()
 		used, err := database.OnManager(ctx, here)
 		if c := m.read.Load(); c != nil && err == nil {
-			monitor.Follow(c, used)
+			monitor.Follow(c, used, m.ctx.Now())
 		}
 		err = monitor.Check(ctx, m.log)
 		if m.rules.Health.Store(new(monitor.Health)); before.Sealed && !monitor.Health.Sealed {

@@ -14,6 +14,7 @@ import (
 type Vitals struct {
 	ReadOnly string // a directory whose disk is read-only or has failed
 	Full     string // a directory whose disk is full
+	Paused   bool   // failover is paused, so an administrator may be working on MariaDB
 
 	// The rest describes MariaDB.
 	Silent   bool   // it does not answer
@@ -107,8 +108,8 @@ func Diagnose(m History, v Vitals, now time.Duration) (_ History, h Health, rest
 	if h.Due() {
 		pause *= 3 // The standby needs a moment in which no start is under way.
 	}
-	waitsForSpace := v.PID != 0 && v.Full != ""
-	if m.Asked = v.Silent && !v.Stopped && !active && !waitsForSpace && now-max(m.Worked, m.Restarted) >= pause; m.Asked {
+	spared := v.PID != 0 && (v.Full != "" || v.Paused) // It may be waiting for space, or under repair.
+	if m.Asked = v.Silent && !v.Stopped && !active && !spared && now-max(m.Worked, m.Restarted) >= pause; m.Asked {
 		m.Restarted = now
 	}
 	return m, h, m.Asked
@@ -124,7 +125,8 @@ func (m *History) note(v Vitals, broken bool, now time.Duration) {
 	case !broken && now-m.Ended >= calm:
 		m.Faults = 0
 	case !broken:
-	case m.Began == 0, v.Full == "" && m.Last.Full != "": // Restarts on a full disk prove nothing.
+	case m.Began == 0, v.Full == "" && m.Last.Full != "", !v.Paused && m.Last.Paused:
+		// Restarts on a full disk or during a repair prove nothing.
 		m.Began, m.Restarts = now, 0
 	case v.Silent && m.Last.Silent && v.Success != m.Last.Success: // It was up between two observations.
 		m.Began, m.Restarts, m.Ended, m.Faults = now, 0, now, m.Faults+1

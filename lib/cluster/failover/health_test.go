@@ -53,6 +53,8 @@ func TestBroken(t *testing.T) {
 		"replica behind":      {failing, func(f *Facts) { f.Unfit.Reason = "behind" }, "0 waiting, 30 refused", true},
 		"no witness":          {dead, func(f *Facts) { f.Witness = nil }, "0 waiting, 30 refused", true},
 		"paused":              {dead, func(f *Facts) { f.Paused = true }, "0 paused", true},
+		"under repair":        {always(Vitals{Silent: true, PID: 7, Paused: true}), nil, "0 waiting", false},
+		"repair abandoned":    {until(20, always(Vitals{Silent: true, Paused: true}), dead), nil, "0 waiting, 50 starting", true},
 		"shutting down":       {dead, func(f *Facts) { f.Away = time.Minute }, "0 waiting", true},
 	} {
 		var history History

@@ -17,6 +17,7 @@ import (
 	"iwx/lib/site/job"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/wait"
 )
 
 // Monitor watches the manager's own disks and MariaDB, and reports to the standby. It is stored below /run, because a
@@ -24,6 +25,7 @@ import (
 type Monitor struct {
 	Spec      failover.Spec
 	Automatic bool // a broken manager is to be replaced
+	Paused    bool
 	Databases bool
 	Shares    []string
 	History   failover.History
@@ -48,12 +50,13 @@ func OpenMonitor(s *local.Server) *Monitor {
 }
 
 // Follow adopts the cluster's settings.
-func (m *Monitor) Follow(c *desired.Cluster, databases bool) {
+func (m *Monitor) Follow(c *desired.Cluster, databases bool, now time.Time) {
 	spec := c.ManagerFailover()
 	if m.Automatic = c.ReplacesBroken(); !m.Automatic || spec.RingID() != m.Spec.RingID() {
 		m.History, m.Wanted = failover.History{}, 0
 	}
 	m.Spec, m.Databases, m.Shares = spec, databases, c.Mirrored()
+	m.Paused = wait.Left(c.Failover.PausedUntil, failover.MaxPause, now) > 0
 }
 
 // ReportReadOnly makes one check for a daemon that may be unable to start, if the disk with the state is read-only.
@@ -73,7 +76,7 @@ func (m *Monitor) Check(ctx context.Context, log *slog.Logger) (err error) {
 	if m.Databases && (m.Spec.Armed() || readOnly != "") {
 		v = m.db.Examine(ctx)
 	}
-	if v.ReadOnly, v.Full = readOnly, full; ctx.Err() != nil {
+	if v.ReadOnly, v.Full, v.Paused = readOnly, full, m.Paused; ctx.Err() != nil {
 		return ctx.Err()
 	}
 	if request := failover.DatabaseUp; m.Databases && m.Spec.Armed() {
