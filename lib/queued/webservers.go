@@ -8,7 +8,9 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
+	"iwx/lib/sys/panics"
 	"iwx/lib/sys/systemd"
+	"iwx/lib/sys/wait"
 )
 
 // watchUnits keeps the PHP of sites available where nothing else does, until ctx ends: it starts iwx-sited on a server
@@ -52,7 +54,7 @@ const pipesPause = time.Second
 // watchPipes frees workers of Apache that hang on a named pipe, until ctx ends. A request for a named pipe in
 // a site blocks a worker for ever, so one customer could stop all sites with some hundred requests.
 func (d *daemonBase) watchPipes(ctx context.Context) error {
-	return d.repeat(ctx, "cannot unblock web server workers", func(error) time.Duration { return pipesPause }, func(context.Context) (err error) {
+	free := func() (err error) {
 		for _, web := range vhost.Find(d.Root) {
 			paths, failed := web.FreeWorkers()
 			if len(paths) > 0 {
@@ -60,6 +62,11 @@ func (d *daemonBase) watchPipes(ctx context.Context) error {
 			}
 			err = errors.Join(err, failed)
 		}
+		return err
+	}
+	var calls wait.Calls // A check hangs with the share, and a failover must not wait for it to stop this daemon.
+	return d.repeat(ctx, "cannot unblock web server workers", func(error) time.Duration { return pipesPause }, func(ctx context.Context) error {
+		_, err := calls.Do(ctx, "pipes", d.ctx.Now(), 0, func(context.Context) error { return panics.Catch(free) })
 		return err
 	})
 }

@@ -181,6 +181,10 @@ func Arm(here *setup.Host, witness string, broken *bool, limit time.Duration) er
 	if armed.Broken {
 		here.Notef("it also powers this manager off and takes over if MariaDB cannot be restarted here, or a disk turns read-only")
 	}
+	if c.Config.Standby.FailoverDelay >= time.Minute {
+		here.Notef("to be back within about half a minute: iwx-cluster-setup config set standby.failover_delay=15s")
+		here.Notef("with that delay, a manager that is rebooting after a crash is powered off and replaced")
+	}
 	if spec := c.Config.Alert; len(spec.Mail) == 0 && spec.Command == "" {
 		here.Warnf("nobody would be notified of a failover: neither alert.mail nor alert.command is set in %s", c.Paths.Config)
 	}

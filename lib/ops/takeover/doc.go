@@ -43,6 +43,8 @@
 //
 // Promote maps each action to its method; mount is takeShares, for example. install.go has what install shares with a restore.
 //
+// Mount also begins to promote the replica, so the action of that name only waits for the result.
+//
 // In the phase standby, this server is still a node, and after a failed switchover the manager serves again. Released
 // is stored with the mirror (standby.State.Ended), and lapses if a manager answers the mirror again. The later phases
 // are stored in the manager's state (state.Takeover); installed is written into it before one rename puts it in place.

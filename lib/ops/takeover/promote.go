@@ -16,6 +16,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/api"
+	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/cluster/standby"
@@ -57,6 +58,8 @@ type promotion struct {
 	key    string         // the standby's, an age identity
 	backup *unpacked
 	saved  string // the copy of this node's former state
+
+	promoted func() (wasReplica bool, err error) // waits for beginReplica
 
 	mail      *mailStart
 	messages  stranded.Keys // the recent ones in the mirror
@@ -229,8 +232,19 @@ func (p *promotion) probe() (err error) {
 	if p.known.Health, err = p.reportedHealth(); err != nil || p.known.fencesBroken() {
 		return err
 	}
+	if p.known.Automatic && !p.kernelAnswers() {
+		return nil
+	}
 	p.known.Answers, err = p.askManager(limit)
 	return err
+}
+
+// kernelAnswers takes a last look at a manager that the daemon has found silent. Even an overloaded server accepts or
+// refuses a connection at once.
+func (p *promotion) kernelAnswers() bool {
+	ctx, cancel := context.WithTimeout(p.Ctx, briefProbe/4)
+	defer cancel()
+	return failover.Answers(ctx, p.known.Manager)
 }
 
 // askManager reports whether the manager answers within limit.
@@ -325,7 +339,8 @@ func (p *promotion) checkHost() (err error) {
 	if !p.known.switches() { // a switchover looks again
 		p.warnOfLacks(p.known.Mirror.Lacks)
 	}
-	if !p.known.Answers && !p.known.fencesBroken() && p.known.Phase != Released { // before the manager is fenced
+	// An automatic failover has verified that this server was in touch until the end.
+	if !p.known.Answers && !p.known.Automatic && !p.known.fencesBroken() && p.known.Phase != Released {
 		p.Warnf("%s", p.known.describeSilence())
 	}
 	if err := prereq.Err(check(prereq.NameDisk, prereq.NameRoot)); err != nil || !p.known.switches() || p.Sandboxed() {

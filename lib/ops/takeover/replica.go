@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"iwx/lib/cluster"
@@ -169,13 +170,31 @@ func (d *databases) sites() []*site.Database {
 	return sites
 }
 
+// beginReplica starts to promote the replica in the background, where MariaDB's wait for its lost primary delays nothing.
+func (p *promotion) beginReplica() {
+	if p.promoted != nil {
+		return
+	}
+	wasReplica, force := false, p.known.Force
+	done := p.inBackground(func(ctx context.Context) (err error) {
+		wasReplica, err = lockReplica(ctx, p.Server, func(r *database.Replica) (bool, error) { return r.Promote(ctx, force) })
+		return err
+	})
+	p.promoted = sync.OnceValues(func() (bool, error) {
+		err := <-done
+		return wasReplica, err
+	})
+	p.held = append(p.held, func() { _, _ = p.promoted() }) // A failure elsewhere must not cut it short.
+}
+
 // promoteReplica makes this server's MariaDB the primary, before the sites reach it. An error goes into the
 // result's field failed, since the promotion goes on.
 func (p *promotion) promoteReplica() *databases {
 	defer p.AnnounceIfSlow("wait for the replica to apply the changes it has received")()
 	mirror, _ := standby.ReadState(filepath.Join("/", p.Root, p.Config.Standby.Directory)) // without it, all dumps count as later
 	d := &databases{Host: p.Host, current: mirror.Replica, later: map[string]bool{}}
-	wasReplica, err := lockReplica(p.Ctx, p.Server, func(r *database.Replica) (bool, error) { return r.Promote(p.Ctx, p.known.Force) })
+	p.beginReplica()
+	wasReplica, err := p.promoted()
 	switch {
 	case wasReplica && err == nil:
 		p.Notef("the database replica is now the primary")

@@ -31,6 +31,7 @@ func (p *promotion) takeShares() error {
 		return err
 	}
 	p.Config = config
+	p.beginReplica()
 	directory := filepath.Join("/", p.Root, config.Standby.Directory)
 	var shares []string
 	if config.Storage.Server == "" {

@@ -97,7 +97,7 @@ type Standby struct {
 
 	FenceTest      string        `toml:"fence_test" default:"" doc:"Shell command that reaches the fence device of $IWX_TARGET without using it, for example by asking for the power state. Automatic failover requires it; see iwx-failover(7)."`
 	FenceTimeout   time.Duration `toml:"fence_timeout" default:"2m" min:"1s" max:"10m" doc:"Time limit for fence and fence_test."`
-	FailoverDelay  time.Duration `toml:"failover_delay" default:"3m" min:"5s" max:"1h" doc:"How long the manager must be gone before an automatic failover. Keep it longer than a reboot after a crash takes."`
+	FailoverDelay  time.Duration `toml:"failover_delay" default:"3m" min:"5s" max:"1h" doc:"How long the manager must be gone before an automatic failover. If a reboot after a crash takes longer, the manager is fenced and replaced."`
 	FailoverPort   int           `toml:"failover_port" default:"2484" min:"1024" max:"65535" doc:"TCP port on which the standby and the witness listen while automatic failover is armed."`
 	AddressCommand string        `toml:"address_command" default:"" doc:"Shell command that has your provider route $IWX_ADDRESS to the server $IWX_TARGET. A takeover runs it for the quorum IP and each virtual IP. If empty, they are only announced on the local network."`
 	DrainTimeout   time.Duration `toml:"drain_timeout" default:"5s" min:"1s" max:"1m" doc:"How long a switchover, reboot or upgrade waits for open requests."`
