@@ -216,6 +216,9 @@ func (s *Server) member(w http.ResponseWriter, r *http.Request, node, path strin
 			s.Log.Error("cannot remove a read deadline", "error", err)
 		}
 	}
+	if r.URL.RequestURI() == pathExpress { // It must not wait for the mirror's long transfer.
+		path = pathExpress
+	}
 	if path != cluster.PathPoll {
 		done, ok := s.limits.acquire(r.Context().Done(), node+" "+path, 1)
 		if !ok {
