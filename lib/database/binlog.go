@@ -88,7 +88,7 @@ func (s *Server) unapplied(ctx context.Context, status map[string]string) (place
 	}
 	var end []string
 	for _, log := range logs {
-		size, err := readGTIDs(log, func(gtid string, offset int64) {
+		size, err := readGTIDs(log, func(gtid string, offset, _ int64) {
 			if !covers(own["gtid_slave_pos"], gtid) {
 				places = append(places, []string{filepath.Base(log), fmt.Sprint(offset)})
 			}
@@ -107,7 +107,7 @@ var errEncrypted = errors.New("the log is encrypted")
 
 // readGTIDs calls found for each transaction in a log, and returns where its last whole event ends. SHOW RELAYLOG EVENTS
 // would refuse a log that a crash has cut short. It calls listed with the position at which the log begins.
-func readGTIDs(path string, found func(gtid string, offset int64), listed func([]string)) (end int64, err error) {
+func readGTIDs(path string, found func(gtid string, offset, unixTime int64), listed func([]string)) (end int64, err error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return 0, err
@@ -128,7 +128,8 @@ func readGTIDs(path string, found func(gtid string, offset int64), listed func([
 			return 0, errEncrypted
 		case gtidEvent: // The sequence number and the domain follow the header.
 			if event, err = in.Peek(headerSize + 12); err == nil {
-				found(fmt.Sprintf("%d-%d-%d", order.Uint32(event[headerSize+8:]), order.Uint32(event[5:]), order.Uint64(event[headerSize:])), end)
+				gtid := fmt.Sprintf("%d-%d-%d", order.Uint32(event[headerSize+8:]), order.Uint32(event[5:]), order.Uint64(event[headerSize:]))
+				found(gtid, end, int64(order.Uint32(event)))
 			}
 		case gtidListEvent: // A count follows the header, and then the domain, server and sequence number of each.
 			if event, err := in.Peek(max(size, headerSize+4)); err == nil {

@@ -139,6 +139,21 @@ func (r *Replica) Seal(ctx context.Context, readOnlyDisk bool) error {
 	return kill(v.PID)
 }
 
+// syncLapse is how long an observation of noteSync counts. The manager makes one every five seconds.
+const syncLapse = 15 * time.Second
+
+// noteSync keeps a file fresh while the primary waits for the replica before it confirms a commit. A primary that does
+// not answer leaves the file as it is.
+func (r *Replica) noteSync(ctx context.Context) {
+	rows, err := r.server.query(ctx, "SHOW GLOBAL STATUS WHERE Variable_name IN "+
+		"('Rpl_semi_sync_master_status', 'Rpl_semi_sync_master_clients') AND Value IN ('ON', '1')")
+	if len(rows) == 2 {
+		_ = os.WriteFile(r.inSync, []byte("\n"), 0o600) // Without it, the replica needs the whole log.
+	} else if err == nil {
+		_ = os.Remove(r.inSync)
+	}
+}
+
 // LogEnd reads the position of the last transaction from the binary log. It reads an unchanged log only once.
 func (r *Replica) LogEnd() failover.LogEnd {
 	base := r.read().Own["log_bin_basename"]
@@ -155,32 +170,68 @@ func (r *Replica) LogEnd() failover.LogEnd {
 		return failover.LogEnd{Error: err.Error()}
 	}
 	if version := fmt.Sprint(last, info.Size(), info.ModTime()); version != r.logVersion {
-		r.logVersion, r.logEnd = version, readLogEnd(last, info.Size())
+		r.logVersion, r.logEnd = version, readLogEnd(last, info)
 	}
-	return r.logEnd
+	end := r.logEnd
+	if seen, err := os.Stat(r.inSync); err != nil || seen.ModTime().Add(syncLapse).Before(info.ModTime()) {
+		end.Confirmed = ""
+	}
+	return end
 }
 
-func readLogEnd(path string, size int64) failover.LogEnd {
-	latest, listed := map[string]string{}, false
-	note := func(gtid string, _ int64) {
-		domain, _, _ := strings.Cut(gtid, "-")
-		latest[domain] = gtid
-	}
-	end, err := readGTIDs(path, note, func(earlier []string) {
-		listed = true
-		for _, gtid := range earlier { // The latest of each domain comes last.
-			note(gtid, 0)
+// readLogEnd reads one log. A commit waits a second for the replica, so Confirmed leaves out the transactions of the
+// log's last second. It always leaves out the last one, whose time is that of the start of its statement.
+func readLogEnd(path string, info os.FileInfo) failover.LogEnd {
+	all, confirmed, listed, old := gtidSet{}, gtidSet{}, false, ""
+	size, err := readGTIDs(path, func(gtid string, _, began int64) {
+		all.add(gtid)
+		if old != "" {
+			confirmed.add(old)
 		}
+		if began < info.ModTime().Unix()-1 {
+			old = gtid
+		}
+	}, func(earlier []string) {
+		listed = true
+		all.add(earlier...)
+		confirmed.add(earlier...)
 	})
-	if err != nil || !listed || end < size {
-		return failover.LogEnd{Error: fmt.Sprintf("%s: %v", path, cmp.Or(err, errors.New("the log is damaged or incomplete")))}
+	end := failover.LogEnd{Known: err == nil && listed && size >= info.Size(), Position: all.String()}
+	if !end.Known {
+		end.Error = fmt.Sprintf("%s: %v", path, cmp.Or(err, errors.New("the log is damaged or incomplete")))
 	}
-	return failover.LogEnd{Known: true, Position: strings.Join(slices.Sorted(maps.Values(latest)), ",")}
+	if err == nil && listed { // A crash may have cut the last transaction short.
+		end.Confirmed = confirmed.String()
+	}
+	return end
 }
 
-// HasAll fails unless the replica has applied everything that a broken primary has logged. It waits up to limit for
-// transactions that it has received.
+// gtidSet has the latest GTID of each replication domain.
+type gtidSet map[string]string
+
+func (s gtidSet) add(gtids ...string) {
+	for _, gtid := range gtids {
+		domain, _, _ := strings.Cut(gtid, "-")
+		s[domain] = gtid
+	}
+}
+
+// String returns the set as MariaDB writes a position.
+func (s gtidSet) String() string { return strings.Join(slices.Sorted(maps.Values(s)), ",") }
+
+// Lacks reports whether a broken primary has logged transactions that the replica has not received.
+func (r *Replica) Lacks(ctx context.Context, end failover.LogEnd) bool {
+	status, err := r.server.replicaStatus(ctx)
+	return err == nil && status["Gtid_IO_Pos"] != "" && !covers(status["Gtid_IO_Pos"], end.Position)
+}
+
+// HasAll fails unless the replica has applied every commit of a broken primary. It waits up to limit for transactions
+// that it has received. If it was in sync to the end, it may lack those that the failure has interrupted.
 func (r *Replica) HasAll(ctx context.Context, end failover.LogEnd, limit time.Duration) error {
+	needed := end.Position
+	if end.Confirmed != "" && r.Intact(ctx, false) == nil {
+		end.Known, needed = true, end.Confirmed
+	}
 	took := wait.Stopwatch()
 	return wait.Until(ctx, wait.Every(replicaCheck), func() (bool, error) {
 		own, err := r.server.settings(ctx)
@@ -197,9 +248,9 @@ func (r *Replica) HasAll(ctx context.Context, end failover.LogEnd, limit time.Du
 			return false, r.aheadError()
 		case !end.Known:
 			return false, fault.New(fault.Failed, "it is unknown whether the replica has everything (%s), so any writes after GTID %s could be lost", end.Error, applied)
-		case covers(applied, end.Position):
+		case covers(applied, needed):
 			return true, nil
-		case took() < limit && status["Slave_SQL_Running"] == "Yes" && covers(applied+","+status["Gtid_IO_Pos"], end.Position):
+		case took() < limit && status["Slave_SQL_Running"] == "Yes" && covers(applied+","+status["Gtid_IO_Pos"], needed):
 			return false, nil
 		default:
 			return false, fault.New(fault.Failed, "the replica is behind, so the writes after GTID %s, up to %s, could be lost", applied, end.Position)

@@ -54,6 +54,7 @@ func (r *Replica) Lead(ctx context.Context, hasStandby bool) error {
 	if !hasStandby && !r.read().Exact { // a physical copy still needs ignore_db_dirs
 		return r.setOptions("")
 	}
+	r.noteSync(ctx)
 	if err := r.server.markEvents(ctx); err != nil {
 		return err // if root cannot log in, nothing could make the server writable after a boot
 	}

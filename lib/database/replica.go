@@ -32,6 +32,7 @@ type Replica struct {
 	rooted                          bool   // with a root directory of its own, no address moves to this server
 	unit, options, record, received string // MariaDB's unit, and the paths of the option file, record and progress
 	cluster                         string // its ID
+	inSync                          string // the path of the file that noteSync keeps
 
 	logEnd     failover.LogEnd // the last result of LogEnd
 	logVersion string
@@ -42,6 +43,7 @@ func ReplicaOf(here *local.Server) *Replica {
 	return &Replica{
 		server: atSocket(here), rooted: here.Sandboxed(), unit: host.FamilyOf(here.Root).Unit(host.MariaDBServer),
 		options: host.StandbyOptions(here.Root), record: here.Replica, received: here.Received, cluster: here.Identity.ClusterID,
+		inSync: filepath.Join(here.Run, "replica.in-sync"),
 	}
 }
 

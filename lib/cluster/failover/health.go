@@ -45,6 +45,10 @@ type LogEnd struct {
 	Known    bool   `json:"known"`
 	Position string `json:"position"`        // a GTID for each replication domain
 	Error    string `json:"error,omitempty"` // why it is not known
+
+	// Confirmed is set if commits were waiting for the replica when MariaDB failed. Transactions after this position
+	// that the replica has not received were still waiting, so no client has seen them succeed.
+	Confirmed string `json:"confirmed,omitempty"`
 }
 
 // Due reports whether the manager asks to be replaced.

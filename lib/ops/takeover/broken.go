@@ -78,6 +78,7 @@ func (p *promotion) compare() error {
 	}
 	switch {
 	case err == nil && p.known.Mirror.Databases && final && !p.known.DryRun:
+		p.noteInterrupted(p.known.Health.Log)
 		p.replica, p.known.Mirror.Replica = true, p.Now()
 		return p.known.Mirror.Write(p.known.Spec.Directory)
 	case err == nil:
@@ -87,4 +88,11 @@ func (p *promotion) compare() error {
 		return nil
 	}
 	return fault.Errorf("%s, but %w", p.known.Health.Fault, err)
+}
+
+// noteInterrupted says so if the replica lacks transactions that were committing when MariaDB failed.
+func (p *promotion) noteInterrupted(end failover.LogEnd) {
+	if database.ReplicaOf(p.Server).Lacks(p.Ctx, end) {
+		p.Notef("the failure has interrupted the last commits, up to GTID %s; they are left out", end.Position)
+	}
 }
