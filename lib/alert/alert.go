@@ -18,6 +18,7 @@ import (
 	"iwx/lib/cluster/failover"
 	"iwx/lib/condition"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -83,9 +84,7 @@ func (p *Problem) add(c condition.Condition) {
 		p.Text = append(p.Text, text)
 	}
 	for hint := range strings.Lines(c.Here().Hint) {
-		if !slices.Contains(p.Hints, hint) {
-			p.Hints = append(p.Hints, hint)
-		}
+		p.Hints = lists.AppendNew(p.Hints, hint)
 	}
 	if !c.Since.IsZero() && (p.Since.IsZero() || c.Since.Before(p.Since)) {
 		p.Since = c.Since

@@ -298,9 +298,7 @@ func parsePrivileges(text string) (string, error) {
 		if name = strings.TrimSpace(name); !slices.Contains(Privileges(), name) {
 			return "", fmt.Errorf("%.100q is not a privilege on a database", name)
 		}
-		if !slices.Contains(list, name) {
-			list = append(list, name)
-		}
+		list = lists.AppendNew(list, name)
 	}
 	return strings.Join(list, ", "), nil
 }

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"iwx/lib/condition"
@@ -34,9 +33,7 @@ func (c *Context) FinishStatus(o Output, list []condition.Condition) error {
 		if nodes[one.Hint] == nil && one.Hint != "" {
 			hints = append(hints, one.Hint)
 		}
-		if !slices.Contains(nodes[one.Hint], one.Node) {
-			nodes[one.Hint] = append(nodes[one.Hint], one.Node)
-		}
+		nodes[one.Hint] = lists.AppendNew(nodes[one.Hint], one.Node)
 	}
 	if !o.Human() {
 		hints = nil

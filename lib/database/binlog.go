@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +14,7 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 )
@@ -190,15 +190,14 @@ type progress struct {
 }
 
 func (r *Replica) progress() (at progress) {
-	text, _ := os.ReadFile(r.received)
-	_ = json.Unmarshal(text, &at)
+	_ = atomicfile.ReadJSON(r.received, &at)
 	return at
 }
 
 // advance stores the progress, in a file of its own because Resume does not hold the mirror's lock.
 func (r *Replica) advance(to progress) {
 	if at := r.progress(); at != to && covers(to.Position, at.Position) {
-		_ = writeJSON(r.received, to) // on a full disk, the earlier progress is still true
+		_ = atomicfile.WriteJSON(r.received, to) // on a full disk, the earlier progress is still true
 	}
 }
 

@@ -16,7 +16,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"iwx/lib/cluster/pki"
@@ -26,6 +25,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // Server is the database server of the cluster.
@@ -150,8 +150,7 @@ func (s *Server) findClients(ctx context.Context, here *local.Server, source net
 		}
 		s.from = append(s.from, from)
 	}
-	slices.Sort(s.from)
-	s.from = slices.Compact(s.from)
+	s.from = lists.Unique(s.from)
 	return nil
 }
 

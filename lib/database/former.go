@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/lists"
 )
 
@@ -29,7 +30,7 @@ func (r *Replica) markFormer(ctx context.Context) error {
 	if err = cmp.Or(err, listErr); err != nil || r.read().Ahead {
 		return err
 	}
-	return writeJSON(filepath.Join(own["datadir"], formerFile), formerReplica{r.cluster, lists.Map(rows, func(row string) string { return columns(row)[0] })})
+	return atomicfile.WriteJSON(filepath.Join(own["datadir"], formerFile), formerReplica{r.cluster, lists.Map(rows, func(row string) string { return columns(row)[0] })})
 }
 
 // isOutdatedCopy reports whether these databases are only what this server once replicated from its cluster: nobody has

@@ -27,17 +27,12 @@ func (s *Server) Pause(ctx context.Context, owned []*site.Database, users, datab
 	all, after := before, state.DatabasePause{}
 	var locks, unlocks []string
 	var events [][2]string // the definer, and the statement
-	note := func(list *[][2]string, item [2]string) {
-		if !slices.Contains(*list, item) {
-			*list = append(*list, item)
-		}
-	}
 	for _, user := range users {
 		for _, host := range c.accounts[user] {
 			if rows, err := s.query(ctx, "SHOW CREATE USER "+accountName(user, host)); err != nil {
 				return err
 			} else if !strings.Contains(strings.Join(rows, ""), " ACCOUNT LOCK") {
-				note(&all.Accounts, [2]string{user, host})
+				all.Accounts = lists.AppendNew(all.Accounts, [2]string{user, host})
 				locks = append(locks, "ALTER USER "+accountName(user, host)+" ACCOUNT LOCK")
 			}
 		}
@@ -60,7 +55,7 @@ func (s *Server) Pause(ctx context.Context, owned []*site.Database, users, datab
 		f := columns(row)
 		event, paused, action := [2]string{f[0], f[1]}, slices.Contains(databases, f[0]), ""
 		if paused && f[2] == "ENABLED" {
-			note(&all.Events, event)
+			all.Events = lists.AppendNew(all.Events, event)
 			action = "DISABLE"
 		} else if !paused && f[2] != "ENABLED" && slices.Contains(before.Events, event) {
 			action = "ENABLE"

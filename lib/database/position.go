@@ -131,21 +131,15 @@ func (s *Server) savePositions() error {
 	if err := atomicfile.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
-	lock, err := os.Open(filepath.Dir(file))
+	lock, err := flock.Dir(filepath.Dir(file), flock.Lock)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	if err := flock.Lock(lock); err != nil {
-		return err
-	}
 	text, _ := os.ReadFile(file) // Without it, the other databases get theirs with their next dumps.
 	all := ParsePositions(text)
 	maps.Copy(all, noted)
-	if text, err = json.Marshal(all); err != nil {
-		return err
-	}
-	return atomicfile.Write(file, text, 0o600)
+	return atomicfile.WriteJSON(file, all)
 }
 
 // ParsePositions returns what the text of a PositionsFile has, as far as it can be read.

@@ -3,7 +3,6 @@ package database
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -50,17 +49,11 @@ type record struct {
 
 func (r *Replica) read() *record {
 	rec := &record{}
-	text, _ := os.ReadFile(r.record)
-	_ = json.Unmarshal(text, rec) // the replicas of earlier versions have none
+	_ = atomicfile.ReadJSON(r.record, rec) // the replicas of earlier versions have none
 	return rec
 }
 
-func (r *Replica) save(rec *record) error { return writeJSON(r.record, rec) }
-
-func writeJSON(path string, value any) error {
-	text, _ := json.Marshal(value)
-	return atomicfile.Write(path, text, 0o600)
-}
+func (r *Replica) save(rec *record) error { return atomicfile.WriteJSON(r.record, rec) }
 
 // SetHandedOver records whether this server was the primary until a switchover, so that its data may still be current.
 func (r *Replica) SetHandedOver(was bool) error { return r.save(&record{HandedOver: was}) }

@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // outsideKey matches a foreign key into another database in a CREATE TABLE statement, and that database.
@@ -20,8 +21,7 @@ func siblingsOf(of *site.Database) []string {
 	for _, u := range of.Site.DatabaseUsers {
 		names = slices.AppendSeq(names, maps.Keys(u.Grants))
 	}
-	slices.Sort(names)
-	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == of.Name })
+	return slices.DeleteFunc(lists.Unique(names), func(name string) bool { return name == of.Name })
 }
 
 // lendReferences lets the session create foreign keys into those of the databases that are its siblings, until revoke

@@ -59,11 +59,7 @@ func (c *Cluster) Public(addrs ...netip.Addr) (list []netip.Addr) {
 				}
 			}
 		}
-		for _, public := range found {
-			if !slices.Contains(list, public) {
-				list = append(list, public)
-			}
-		}
+		list = lists.AppendNew(list, found...)
 	}
 	return list
 }

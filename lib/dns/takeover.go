@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"iwx/lib/sys/lists"
 )
 
 // Managers has the addresses that a takeover affects. Records that name them stay valid without being edited.
@@ -42,9 +44,7 @@ func (m *Managers) follow(zone string, list []Set) {
 				data = m.Present[0].String()
 				m.followIPv6(set, list)
 			}
-			if !slices.Contains(changed, data) {
-				changed = append(changed, data)
-			}
+			changed = lists.AppendNew(changed, data)
 		}
 		set.Data = changed
 	}

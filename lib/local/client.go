@@ -3,7 +3,6 @@ package local
 import (
 	"context"
 	"crypto/x509"
-	"os"
 	"time"
 
 	"iwx/lib/cluster"
@@ -46,14 +45,11 @@ func (s *Server) ManagerClient(ctx context.Context, creds *pki.Credentials, now 
 // caller pokes the daemon. Renew waits for another process that renews: of two certificates that
 // are requested at the same time, only one would be valid.
 func (s *Server) Renew(ctx context.Context, now func() time.Time, oldKey string) (*x509.Certificate, error) {
-	lock, err := os.Open(s.PKI)
+	lock, err := flock.Dir(s.PKI, flock.Lock)
 	if err != nil {
 		return nil, err
 	}
 	defer lock.Close()
-	if err := flock.Lock(lock); err != nil {
-		return nil, err
-	}
 	keys := pki.Store{Dir: s.PKI}
 
 	// The manager signs its own certificate.

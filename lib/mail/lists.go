@@ -55,8 +55,7 @@ func (l *Lists) Change(allow, block, remove []string) error {
 	moved := lists.Set(slices.Concat(allow, block, remove))
 	change := func(list, added []string) []string {
 		list = append(slices.DeleteFunc(list, func(sender string) bool { return moved[sender] }), added...)
-		slices.Sort(list)
-		return slices.Compact(list)
+		return lists.Unique(list)
 	}
 	l.Allow, l.Block = change(l.Allow, allow), change(l.Block, block)
 	return CheckListed(len(l.Allow) + len(l.Block))

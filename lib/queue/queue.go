@@ -19,6 +19,7 @@ import (
 	"strings"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Limits of the log. A body that is larger is refused when it is queued.
@@ -118,8 +119,7 @@ func Members() Targets { return Targets{Scope: ScopeMembers} }
 // Nodes returns targets that are the listed node ids.
 func Nodes(ids ...string) Targets {
 	sorted := slices.Clone(ids)
-	slices.Sort(sorted)
-	return Targets{Scope: ScopeNodes, Nodes: slices.Compact(sorted)}
+	return Targets{Scope: ScopeNodes, Nodes: lists.Unique(sorted)}
 }
 
 // Include reports whether the entry numbered seq is for the node whose first

@@ -11,6 +11,7 @@ import (
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // Database is a database of an account. It has a login of the same name.
@@ -206,10 +207,7 @@ func (s *Site) DatabaseNames() (names []string) {
 
 // DatabaseUser returns the database user with this name, or nil.
 func (a *Account) DatabaseUser(name string) *DatabaseUser {
-	if i := slices.IndexFunc(a.DatabaseUsers, func(u DatabaseUser) bool { return u.Name == name }); i >= 0 {
-		return &a.DatabaseUsers[i]
-	}
-	return nil
+	return lists.Find(a.DatabaseUsers, func(u DatabaseUser) bool { return u.Name == name })
 }
 
 // KeepGrants removes the privileges of the DatabaseUsers on all but these databases.

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/net/idna"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // ParseDomain reads a domain in any script, and returns it in A-labels, lower case, without a
@@ -97,8 +98,7 @@ func ParseAliases(domain string, texts []string) ([]string, error) {
 			list = append(list, name)
 		}
 	}
-	slices.Sort(list)
-	return slices.Compact(list), nil
+	return lists.Unique(list), nil
 }
 
 // Covers reports whether alias is a wildcard that matches name.

@@ -80,8 +80,7 @@ func (r *Repository) check(ctx context.Context, options ...string) (*Damage, err
 		return nil, nil
 	}
 	for _, list := range []*[]string{&d.packs, &d.blobs, &d.ids} {
-		slices.Sort(*list)
-		*list = slices.Compact(*list)
+		*list = lists.Unique(*list)
 	}
 	return d, nil
 }

@@ -16,6 +16,7 @@ import (
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
+	"iwx/lib/sys/lists"
 )
 
 // Repair repairs damage as far as restic allows; a new check shows whether that was enough. live are the paths of
@@ -211,6 +212,5 @@ func (r *Repository) dropLostFiles(ctx context.Context) (lost []string, err erro
 		}
 	}
 	err = repair("--host", r.cluster)
-	slices.Sort(lost)
-	return slices.Compact(lost), err
+	return lists.Unique(lost), err
 }

@@ -13,7 +13,6 @@ package snapshot
 
 import (
 	"context"
-	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -100,13 +99,7 @@ func (r *Repository) Close() { r.lock.Close() }
 // await takes the lock file with try, which is flock.TryShare or flock.TryLock.
 func (r *Repository) await(ctx context.Context, try func(*os.File) error, step string) error {
 	defer wait.AnnounceIfSlow(ctx, step)()
-	return wait.Until(ctx, wait.Every(200*time.Millisecond), func() (bool, error) {
-		err := try(r.lock)
-		if errors.Is(err, flock.ErrTaken) {
-			return false, nil
-		}
-		return true, err
-	})
+	return flock.Retry(ctx, 200*time.Millisecond, func() error { return try(r.lock) })
 }
 
 // maxLogin limits the file with the login, in bytes.

@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Skipped lists the files that a restore has left out, by their paths in the snapshot.
@@ -115,8 +116,7 @@ func (r *Repository) restore(ctx context.Context, s Snapshot, paths, except []st
 		}
 	}
 	slices.Sort(skipped.Damaged)
-	slices.Sort(skipped.TooDeep)
-	return Skipped{slices.Compact(skipped.Damaged), slices.Compact(skipped.TooDeep)}, nil
+	return Skipped{slices.Compact(skipped.Damaged), lists.Unique(skipped.TooDeep)}, nil
 }
 
 // prefixes returns the beginnings of text that ": " follows, the shortest first.
@@ -140,8 +140,7 @@ func (r *Repository) filesWithoutData(ctx context.Context, s Snapshot) (files []
 			return nil, err
 		}
 	}
-	slices.Sort(files)
-	return slices.Compact(files), nil
+	return lists.Unique(files), nil
 }
 
 // maxArguments limits the ids or paths on one command line.

@@ -36,10 +36,7 @@ func NewStage(parent string) (*Stage, error) {
 		if err != nil {
 			return nil, err
 		}
-		lock, err := os.Open(dir)
-		if err == nil {
-			err = flock.Lock(lock)
-		}
+		lock, err := flock.Dir(dir, flock.Lock)
 		if err == nil {
 			_, err = os.Lstat(dir)
 		}
@@ -64,17 +61,14 @@ func NewWorkStage(server *local.Server) (*Stage, error) {
 
 // sweep removes a stage, unless a run still uses it.
 func sweep(dir string) error {
-	f, err := os.Open(dir)
-	if err == nil {
-		defer f.Close()
-		err = flock.TryLock(f)
-	}
+	lock, err := flock.Dir(dir, flock.TryLock)
 	if errors.Is(err, flock.ErrTaken) || errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
+	defer lock.Close()
 	return os.RemoveAll(dir)
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"iwx/lib/site/certorder"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -87,10 +88,7 @@ func (s *Store) ACMEDue(ctx context.Context, directory string, now time.Time) ([
 // ACMECertificates returns the state of the certificates that authorities issue, by domain.
 func (s *Store) ACMECertificates(ctx context.Context) (map[string]ACMECertificate, error) {
 	list, err := s.acmeCertificates(ctx, `TRUE`)
-	certificates := map[string]ACMECertificate{}
-	for _, c := range list {
-		certificates[c.Domain] = c
-	}
+	certificates := lists.ByKey(list, func(c ACMECertificate) string { return c.Domain })
 	return certificates, err
 }
 

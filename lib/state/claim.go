@@ -97,10 +97,8 @@ func (c *claim) settle(ctx context.Context, first bool, opened files) error {
 // retry calls try until it succeeds, fails with another error than a busy
 // claim, or agreeWait is over.
 func retry(ctx context.Context, try func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, agreeWait)
-	defer cancel()
 	var err error
-	_ = wait.Until(ctx, wait.Every(agreeEvery), func() (bool, error) {
+	_ = wait.Poll(ctx, agreeWait, agreeEvery, func() (bool, error) {
 		err = try()
 		return fault.CodeOf(err) != fault.Busy, nil
 	})

@@ -14,6 +14,7 @@ import (
 
 	"iwx/lib/mail"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // MailRevision returns the Revision of Mail, "" while no domain has mailboxes; and the names in its
@@ -436,8 +437,7 @@ func (s *Store) RenameMailAccount(ctx context.Context, from, to string, now time
 				a.Name, a.Created = to, now.UTC()
 			case a.Name != to && slices.Contains(targets, from):
 				targets[slices.Index(targets, from)] = to
-				slices.Sort(targets)
-				a.SetTargets(slices.Compact(targets))
+				a.SetTargets(lists.Unique(targets))
 			case !granted:
 				continue
 			}

@@ -122,10 +122,7 @@ type ZoneKey struct {
 func (s *Store) ZoneKeys(ctx context.Context) (map[string]ZoneKey, error) {
 	list, err := getAll(ctx, s, func(k *ZoneKey) []any { return []any{&k.Zone, asJSON(&k.Key), &k.Active, asJSON(&k.Parent)} },
 		`SELECT zone, key, active, parent FROM zone_key`)
-	keys := map[string]ZoneKey{}
-	for _, k := range list {
-		keys[k.Zone] = k
-	}
+	keys := lists.ByKey(list, func(k ZoneKey) string { return k.Zone })
 	return keys, err
 }
 

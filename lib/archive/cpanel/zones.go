@@ -201,8 +201,7 @@ func (t *translator) translateZones() {
 			hide(dns.Apex, "MX")
 		}
 		if len(services) > 0 {
-			slices.Sort(services)
-			t.skip("zone %s: the records for cPanel's own services are left out: %s", z.name, site.Few(slices.Compact(services)))
+			t.skip("zone %s: the records for cPanel's own services are left out: %s", z.name, site.Few(lists.Unique(services)))
 		}
 		if len(kept.Sets) > 0 {
 			t.account.Zones = append(t.account.Zones, kept)

@@ -25,7 +25,6 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
-	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/sockets"
@@ -139,20 +138,11 @@ func (b *Backend) Served() bool { return b.served.Load() > 0 }
 // Listen creates the socket for iwx-api in dir, which exists, with access for the owner and the group. It
 // replaces a socket that an earlier process has left.
 func Listen(dir string, group int) (*net.UnixListener, error) {
-	name, release, err := sockets.Name(dir, socketName)
+	l, err := sockets.ListenUnix(dir, socketName)
 	if err != nil {
 		return nil, err
 	}
-	defer release()
 	path := filepath.Join(dir, socketName)
-	if err := atomicfile.Remove(path); err != nil {
-		return nil, err
-	}
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: name, Net: "unix"})
-	if err != nil {
-		return nil, err
-	}
-	l.SetUnlinkOnClose(false) // by then, its short name may belong to another socket
 	err = os.Chown(path, -1, group)
 	if err == nil {
 		err = os.Chmod(path, 0o660)

@@ -46,16 +46,11 @@ func newLink(conn *net.UnixConn, now func() time.Time) *link {
 
 // dial connects to iwx-queued, whose directory is dir.
 func dial(ctx context.Context, dir string, now func() time.Time) (*link, error) {
-	name, release, err := sockets.Name(dir, socketName)
+	conn, err := sockets.DialUnix(ctx, dir, socketName)
 	if err != nil {
 		return nil, err
 	}
-	defer release()
-	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", name)
-	if err != nil {
-		return nil, err
-	}
-	l := newLink(conn.(*net.UnixConn), now)
+	l := newLink(conn, now)
 	l.in = bufio.NewReader(withFiles{l})
 	return l, nil
 }

@@ -1,7 +1,6 @@
 package failover
 
 import (
-	"encoding/json"
 	"os"
 	"path/filepath"
 	"time"
@@ -23,8 +22,7 @@ func savedFile(run string) string { return filepath.Join(run, "failover.json") }
 
 // ReadSaved returns the zero Saved if there is none.
 func ReadSaved(run string) (s Saved) {
-	text, _ := os.ReadFile(savedFile(run))
-	_ = json.Unmarshal(text, &s)
+	_ = atomicfile.ReadJSON(savedFile(run), &s)
 	return s
 }
 
@@ -33,8 +31,7 @@ func (s Saved) Write(run string) error {
 	if s.Decision.State == "" {
 		return atomicfile.Remove(savedFile(run))
 	}
-	text, _ := json.Marshal(s)
-	return atomicfile.Write(savedFile(run), text, 0o600)
+	return atomicfile.WriteJSON(savedFile(run), s)
 }
 
 // Observed is what an Observer keeps below /run. Its times are since the boot.
@@ -60,8 +57,7 @@ func observedFile(run string) string { return filepath.Join(run, "failover.obser
 
 // ReadObserved returns the zero Observed if there is none for the ring.
 func ReadObserved(run, ring string) (o Observed) {
-	text, _ := os.ReadFile(observedFile(run))
-	if json.Unmarshal(text, &o) != nil || o.Ring != ring {
+	if atomicfile.ReadJSON(observedFile(run), &o) != nil || o.Ring != ring {
 		return Observed{}
 	}
 	return o
@@ -70,8 +66,7 @@ func ReadObserved(run, ring string) (o Observed) {
 // Write stores it for a ring.
 func (o Observed) Write(run, ring string) error {
 	o.Ring = ring
-	text, _ := json.Marshal(o)
-	return atomicfile.Write(observedFile(run), text, 0o600)
+	return atomicfile.WriteJSON(observedFile(run), o)
 }
 
 // PauseFile returns the file with the end of a pause that was set on the standby itself, in RFC 3339.

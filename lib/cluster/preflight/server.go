@@ -15,6 +15,7 @@ import (
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/lb/vip"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -64,7 +65,7 @@ type Host struct {
 	Sys string
 	// Command runs a program and returns its standard output. A program that
 	// is not there is an error that wraps exec.ErrNotFound.
-	Command func(ctx context.Context, name string, args ...string) ([]byte, error)
+	Command command.Func
 	// ProbeAddress asks the link who else holds an address, see host.ProbeAddress.
 	ProbeAddress func(ctx context.Context, link string, addr netip.Addr) (net.HardwareAddr, error)
 

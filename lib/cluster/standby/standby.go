@@ -16,7 +16,6 @@ package standby
 import (
 	"context"
 	"errors"
-	"io"
 	"io/fs"
 	"net/netip"
 	"os"
@@ -165,19 +164,11 @@ const (
 
 // Lock locks the mirror in a directory, so that only the caller copies to it, until the result is closed. It
 // fails with flock.ErrTaken if another process has the lock.
-func Lock(directory string) (io.Closer, error) {
+func Lock(directory string) (*os.File, error) {
 	if err := atomicfile.MkdirAll(directory, 0o700); err != nil {
 		return nil, err
 	}
-	dir, err := os.Open(directory)
-	if err != nil {
-		return nil, err
-	}
-	if err := flock.TryLock(dir); err != nil {
-		dir.Close()
-		return nil, err
-	}
-	return dir, nil
+	return flock.Dir(directory, flock.TryLock)
 }
 
 // Files returns where the mirror in a directory has the files of a share.

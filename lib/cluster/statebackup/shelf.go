@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/wait"
 )
 
@@ -106,7 +107,7 @@ func (s Shelf) Rotate(keep int, latest string, now time.Time) (removed []string,
 	list = slices.DeleteFunc(list, func(k Kept) bool { return k.Name == latest })
 	var failed []error
 	for _, k := range list[min(len(list), max(keep-1, 0)):] {
-		if err := os.Remove(s.Path(k.Name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := atomicfile.Remove(s.Path(k.Name)); err != nil {
 			failed = append(failed, err)
 			continue
 		}
@@ -146,7 +147,7 @@ func (s Shelf) removeAll(ours func(name string) bool) error {
 		if !ours(e.Name()) {
 			continue
 		}
-		if err := os.Remove(s.Path(e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := atomicfile.Remove(s.Path(e.Name())); err != nil {
 			failed = append(failed, err)
 		}
 	}

@@ -5,13 +5,13 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strconv"
 	"strings"
 
 	"iwx/lib/converge"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // Kind is the kind of the item that closes a server's internal ports, and of BansItem.
@@ -62,8 +62,7 @@ func chains(ctx context.Context, item converge.Item) (string, error) {
 		low, _ := strconv.Atoi(found[4])
 		drops = append(drops, fmt.Sprintf("meta nfproto ipv%s %s dport %d drop\n", cmp.Or(found[2], "4"), found[1], high<<8|low))
 	}
-	slices.Sort(drops)
-	return Chain("filter", "input", -10, "tcp dport 22 accept\n"+rules+strings.Join(slices.Compact(drops), "")), err
+	return Chain("filter", "input", -10, "tcp dport 22 accept\n"+rules+strings.Join(lists.Unique(drops), "")), err
 }
 
 // Check implements converge.Applier.

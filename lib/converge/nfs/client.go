@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -70,10 +69,7 @@ func (c Client) setIdentifier(mounted host.Mounts) error {
 	if err != nil {
 		return err
 	}
-	if err := atomicfile.MkdirAll(filepath.Dir(c.Options), 0o755); err != nil { // a container may have none
-		return err
-	}
-	if err := atomicfile.Write(c.Options, []byte(options(id)), 0o644); err != nil {
+	if err := atomicfile.WriteWithDir(c.Options, []byte(options(id)), 0o644); err != nil {
 		return err
 	}
 	present, err := os.ReadFile(c.Present)

@@ -17,6 +17,7 @@ import (
 
 	"iwx/lib/converge"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -35,16 +36,12 @@ const exportLimit = 20 * time.Second
 // Systemctl runs systemctl(1) with a verb for units, and returns when systemd has done the work, as systemd.Do does.
 type Systemctl func(ctx context.Context, verb string, units ...string) error
 
-// Command runs a program and returns its standard output; if that
-// fails, the error is an *exec.ExitError.
-type Command func(ctx context.Context, name string, args ...string) ([]byte, error)
-
 // Exporter is the applier of KindExport: one line of ExportsFile for each path.
 type Exporter struct {
 	File      string // ExportsFile but in tests
 	Table     string // TableFile but in tests
 	Leases    string // LeasesFile but in tests
-	Command   Command
+	Command   command.Func
 	Systemctl Systemctl
 }
 

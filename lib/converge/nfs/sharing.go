@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/panics"
@@ -42,7 +43,7 @@ const SharingLimit = time.Minute
 // Sharing tests that two clients of an external share agree on owners, contents, names and locks. One of them watches
 // and holds a lock while the other writes. Each uses a test mount with a cache of its own.
 type Sharing struct {
-	Command Command
+	Command command.Func
 	Dir     string // for the mount points
 	Kernel  Kernel
 }

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"time"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
 )
@@ -20,15 +21,15 @@ const TryLimit = 8 * time.Second
 
 // Try mounts a source on a new directory below dir and unmounts it again. The error has the text of mount(8). Try ends
 // soon after TryLimit, even if the server does not answer. Repeating it is safe.
-func Try(ctx context.Context, command Command, dir string, m Mount) error {
-	return try(ctx, command, dir, TryLimit, m, "ro", func(context.Context, string) error { return nil })
+func Try(ctx context.Context, run command.Func, dir string, m Mount) error {
+	return try(ctx, run, dir, TryLimit, m, "ro", func(context.Context, string) error { return nil })
 }
 
 // cleanupLimit is how long a test that has ended early may take to remove its files and its mount.
 const cleanupLimit = 2 * time.Second
 
 // try makes a test mount, calls use with its mount point, and unmounts it.
-func try(ctx context.Context, command Command, dir string, limit time.Duration, m Mount, access string,
+func try(ctx context.Context, run command.Func, dir string, limit time.Duration, m Mount, access string,
 	use func(ctx context.Context, point string) error) error {
 	// Only the limit interrupts mount(8), because its helper would go on and leave the mount behind.
 	limited, stop := context.WithTimeout(context.WithoutCancel(ctx), limit)
@@ -41,7 +42,7 @@ func try(ctx context.Context, command Command, dir string, limit time.Duration, 
 	done := make(chan error, 1)
 	go func() {
 		done <- panics.Catch(func() error {
-			return tryAt(limited, command, dir, m, access, func(point string) error { return use(ctx, point) })
+			return tryAt(limited, run, dir, m, access, func(point string) error { return use(ctx, point) })
 		})
 	}()
 	select {
@@ -72,7 +73,7 @@ func reach(ctx context.Context, m Mount) error {
 }
 
 // tryAt mounts a source on a new directory below dir while use runs.
-func tryAt(ctx context.Context, command Command, dir string, m Mount, access string, use func(point string) error) error {
+func tryAt(ctx context.Context, run command.Func, dir string, m Mount, access string, use func(point string) error) error {
 	point, err := os.MkdirTemp(dir, "iwx-mount-")
 	if err != nil {
 		return err
@@ -85,7 +86,7 @@ func tryAt(ctx context.Context, command Command, dir string, m Mount, access str
 		defer os.Remove(keyFile)
 	}
 	if err == nil {
-		_, err = command(ctx, "mount", "-t", m.kind(), "-o", m.options(keyFile, extra...), m.Source, point)
+		_, err = run(ctx, "mount", "-t", m.kind(), "-o", m.options(keyFile, extra...), m.Source, point)
 	}
 	if exit, _ := errors.AsType[*exec.ExitError](err); exit != nil && m.isCeph() {
 		err = fmt.Errorf("client.%s is refused, or Ceph is not responding: %s", m.Ceph.Name, cmp.Or(lastLine(exit.Stderr), exit.Error()))
@@ -96,7 +97,7 @@ func tryAt(ctx context.Context, command Command, dir string, m Mount, access str
 	}
 	err = use(point)
 	// Unmount also after the time limit.
-	_, unmountErr := command(context.WithoutCancel(ctx), "umount", "--lazy", "--no-canonicalize", point)
+	_, unmountErr := run(context.WithoutCancel(ctx), "umount", "--lazy", "--no-canonicalize", point)
 	return errors.Join(err, unmountErr, os.Remove(point))
 }
 

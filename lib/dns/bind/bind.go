@@ -31,6 +31,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -95,7 +96,7 @@ type Server struct {
 	Address netip.Addr // at which this server's named answers; zero: 127.0.0.1
 	Now     func() time.Time
 	// Command runs a program and returns its standard output.
-	Command func(ctx context.Context, name string, args ...string) ([]byte, error)
+	Command command.Func
 	Systemd bool // systemd runs named
 
 	catalogWait time.Duration // how long named may take to fetch the catalog for the first time

@@ -125,8 +125,7 @@ func (o options) notSetAlready(statements ...string) (text string) {
 func (p *Primary) catalog() Zone {
 	const refresh, retry, expire = 60, 10, 60 * 24 * 3600 // seconds, RFC 1035 §3.3.13
 	members := append(lists.Map(p.Zones, func(z Zone) string { return z.Name }), p.Others...)
-	slices.Sort(members)
-	members = slices.Compact(members)
+	members = lists.Unique(members)
 	records := make([]byte, 0, 80*len(members))
 	for _, name := range members {
 		// If this label changed, the nodes would drop the zone and fetch it again, RFC 9432 §5.6.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -35,12 +34,8 @@ type commandSocket string
 func (s commandSocket) ask(ctx context.Context, command string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerLimit)
 	defer cancel()
-	name, release, err := sockets.Name(filepath.Split(string(s)))
-	if err != nil {
-		return "", commandError(command, err)
-	}
-	defer release()
-	conn, err := new(net.Dialer).DialContext(ctx, "unix", name)
+	dir, base := filepath.Split(string(s))
+	conn, err := sockets.DialUnix(ctx, dir, base)
 	if err != nil {
 		return "", commandError(command, err)
 	}
@@ -50,7 +45,7 @@ func (s commandSocket) ask(ctx context.Context, command string) (string, error) 
 		_, err = io.WriteString(conn, command+"\n")
 	}
 	if err == nil { // else the master would wait for more commands
-		err = conn.(*net.UnixConn).CloseWrite()
+		err = conn.CloseWrite()
 	}
 	var answer []byte
 	if err == nil {

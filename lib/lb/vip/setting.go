@@ -2,7 +2,6 @@ package vip
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -211,9 +210,5 @@ func (n *changedSettings) write(path string) error {
 	if len(n.Addresses)+len(n.Settings) == 0 {
 		return atomicfile.Remove(path)
 	}
-	data, err := json.Marshal(n)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(path, data, 0o600)
+	return atomicfile.WriteJSON(path, n)
 }

@@ -25,6 +25,7 @@ import (
 
 	"iwx/lib/converge"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -79,7 +80,7 @@ type Applier struct {
 	Announce     func(ctx context.Context, link string, addr netip.Addr) error
 
 	// Command runs a program, for modprobe(8).
-	Command func(ctx context.Context, name string, args ...string) ([]byte, error)
+	Command command.Func
 }
 
 // heldAddress is an item with the present state of its address.

@@ -14,11 +14,11 @@ import (
 	"os/exec"
 	"os/signal"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
 	"iwx/lib/queue/attempt"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
 
 	"golang.org/x/sys/unix"
@@ -126,15 +126,11 @@ func exitStatus(state *os.ProcessState, err error) (fault.Code, error) {
 // ProcessKey identifies a process by the boot id and its start time, proc(5), since another one can get
 // the same number. It returns "" for a process that has ended, also for a zombie.
 func ProcessKey(pid int) string {
-	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return ""
-	}
 	p, err := process.Get(pid)
 	if err != nil || p.State == 'Z' || p.State == 'X' {
 		return ""
 	}
-	return fmt.Sprintf("%s/%d", strings.TrimSpace(string(boot)), p.StartTicks)
+	return fmt.Sprintf("%s/%d", host.BootID(), p.StartTicks)
 }
 
 // IsRunning reports whether a held command, or the iwx-queue that runs it, still runs.

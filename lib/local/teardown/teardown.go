@@ -20,6 +20,7 @@ import (
 	"iwx/lib/site/sftp"
 	"iwx/lib/site/vhost"
 	"iwx/lib/state"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/systemd"
@@ -133,7 +134,7 @@ func (s *Setup) undo(ctx context.Context, u state.Undo) (kept string, err error)
 // files, it stays, and kept names it with the reason.
 func Sweep(paths host.Paths) (kept string, err error) {
 	for _, suffix := range []string{"", "-wal", "-shm", ".next", ".write"} {
-		if err := os.Remove(paths.State + suffix); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := atomicfile.Remove(paths.State + suffix); err != nil {
 			return "", err
 		}
 	}

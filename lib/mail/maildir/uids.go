@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+
+	"iwx/lib/sys/atomicfile"
 )
 
 // Folders calls visit for the directory of each folder below root, which has the mailboxes as DOMAIN/NAME.
@@ -117,7 +119,7 @@ func readUIDList(file *os.File) (next uint64, end int64, err error) {
 // renumber removes the files that hold a folder's UIDVALIDITY. Dovecot chooses a new one, and clients drop their caches.
 func renumber(dir string) error {
 	for _, name := range []string{"dovecot-uidlist", "dovecot.index", "dovecot.index.log", "dovecot.index.log.2", "dovecot.index.cache"} {
-		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := atomicfile.Remove(filepath.Join(dir, name)); err != nil {
 			return err
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // A Source is a Server or a Directory.
@@ -146,10 +147,7 @@ func (c *copier) copyFolder(ctx context.Context, f *folder, p *plan) error {
 // and continues after that one.
 func (c *copier) copyMessages(ctx context.Context, f *folder, messages []message) error {
 	const maxReconnects = 10
-	pending := map[imap.UID]message{}
-	for _, m := range messages {
-		pending[m.uid] = m
-	}
+	pending := lists.ByKey(messages, func(m message) imap.UID { return m.uid })
 	var saveErr error
 	err := c.from.read(f, messages, func(uid imap.UID, text []byte) bool {
 		m, wanted := pending[uid]

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -59,8 +58,7 @@ func ReadBacklog(ctx context.Context, root, cache string, now time.Time) (b Back
 	if queueDir(root) == "" {
 		return b, nil
 	}
-	text, _ := os.ReadFile(cache)
-	_ = json.Unmarshal(text, &b) // After an error, the queues are read again.
+	_ = atomicfile.ReadJSON(cache, &b) // After an error, the queues are read again.
 	ids := heldIDs(root)
 	held, deferred := fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(ids, " ")))), deferredVersion(root, b.Refused.Size+b.Late.Size > 0)
 	deferred += fmt.Sprint(now.Truncate(5 * time.Minute).Unix())
@@ -78,8 +76,7 @@ func ReadBacklog(ctx context.Context, root, cache string, now time.Time) (b Back
 		b.Held, err = p.heldPiles(ctx, list)
 	}
 	if b.HeldVersion, b.DeferredVersion = held, deferred; err == nil {
-		text, _ = json.Marshal(b)
-		_ = atomicfile.Write(cache, text, 0o600)
+		_ = atomicfile.WriteJSON(cache, b)
 	}
 	return b, err
 }

@@ -133,10 +133,7 @@ func (s *server) writeFilter() (changed bool, err error) {
 				return true, err
 			}
 		}
-		if err := atomicfile.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			return true, err
-		}
-		if err := atomicfile.Write(path, []byte(text), 0o644); err != nil {
+		if err := atomicfile.WriteWithDir(path, []byte(text), 0o644); err != nil {
 			return true, err
 		}
 		changed = true

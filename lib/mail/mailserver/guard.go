@@ -39,8 +39,7 @@ func (s *server) writeEndpoints() error {
 
 // GuardEndpoints returns where the guard of the server below root listens; the zero value if it has no mail.
 func GuardEndpoints(root string) (at guard.Endpoints) {
-	text, _ := atomicfile.ReadText(PlacesAt(root).endpoints())
-	_ = json.Unmarshal([]byte(text), &at)
+	_ = atomicfile.ReadJSON(PlacesAt(root).endpoints(), &at)
 	return at
 }
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -68,13 +67,8 @@ func (p Places) pause(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	socket, release, err := sockets.Name(filepath.Join(queue, "public"), "showq")
-	if err != nil {
-		return err
-	}
-	defer release()
 	paused := func() (bool, error) {
-		conn, err := net.Dial("unix", socket)
+		conn, err := sockets.DialUnix(ctx, filepath.Join(queue, "public"), "showq")
 		if err == nil {
 			conn.Close()
 		}

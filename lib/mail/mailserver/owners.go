@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"iwx/lib/mail"
+	"iwx/lib/sys/lists"
 )
 
 // owners returns each address with the logins that may send as it, between commas. Those are the account itself, or
@@ -34,8 +35,7 @@ func (b *addressBook) owners() iter.Seq2[string, string] {
 		for _, target := range a.To {
 			list = append(list, accounts(target)...)
 		}
-		slices.Sort(list)
-		behind[name] = slices.Compact(list)
+		behind[name] = lists.Unique(list)
 		return behind[name]
 	}
 	names := slices.AppendSeq(slices.Collect(maps.Keys(b.addresses)), maps.Keys(granted))

@@ -18,6 +18,7 @@ import (
 
 	"iwx/lib/mail"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/flock"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
 )
@@ -231,7 +232,7 @@ func Credit(root, id string, recipients int, reset bool, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	if err = syscall.Flock(int(file.Fd()), syscall.LOCK_EX); err == nil {
+	if err = flock.Lock(file); err == nil {
 		began, count, first, last := now.Unix(), 0, int64(0), int64(0)
 		if !reset {
 			_, _ = fmt.Fscan(file, &began, &count, &first, &last) // an empty file counts nothing

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"iwx/lib/mail"
+	"iwx/lib/sys/lists"
 )
 
 // Table returns the source file of a Postfix table; postmap adds an extension to it.
@@ -43,8 +44,7 @@ func (p Places) Tables(d *mail.Directory, s *Spec, names []string, srs bool) map
 
 	// Mail for root and other users of the server, unless the name is a mail domain.
 	names = append([]string{"localhost"}, names...)
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
+	for _, name := range lists.Unique(names) {
 		if !book.receives[name] {
 			t.add("here", name, "OK")
 		}

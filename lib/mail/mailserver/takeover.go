@@ -64,9 +64,7 @@ func Stop(ctx context.Context) error {
 	writes := func(p process.Process) bool {
 		return p.State != 'Z' && slices.Contains([]string{"imap", "pop3", "lmtp", "managesieve", "indexer-worker", "dovecot-lda"}, p.Name)
 	}
-	soon, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	if wait.Until(soon, wait.Every(50*time.Millisecond), func() (bool, error) {
+	if wait.Poll(ctx, time.Second, 50*time.Millisecond, func() (bool, error) {
 		all, err := process.List()
 		return !slices.ContainsFunc(all, writes), err
 	}) == nil {

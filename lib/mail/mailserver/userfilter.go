@@ -5,11 +5,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // UserFilter is what the Sieve script that a user has activated can send, as far as its text shows.
@@ -48,8 +48,7 @@ func ReadUserFilter(root, account string) (f UserFilter) {
 		}
 		statement = nil
 	}
-	slices.Sort(f.Redirects)
-	f.Redirects = slices.Compact(f.Redirects)
+	f.Redirects = lists.Unique(f.Redirects)
 	return f
 }
 

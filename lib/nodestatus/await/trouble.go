@@ -48,9 +48,7 @@ func (p *waiter) mention(ctx context.Context) error {
 		if affected[message] == nil {
 			messages = append(messages, message)
 		}
-		if !slices.Contains(affected[message], name) {
-			affected[message] = append(affected[message], name)
-		}
+		affected[message] = lists.AppendNew(affected[message], name)
 	}
 	for _, id := range slices.Sorted(maps.Keys(p.awaited)) {
 		if !slices.ContainsFunc(nodes, func(n cluster.Node) bool { return n.ID == id }) {

@@ -63,8 +63,7 @@ func (x *Executor) addZones(a *plan.Account) error {
 		zone.Imported = zone.Imported || !slices.Contains(names, zone.Name)
 		stored, changed[zone.Name] = append(stored, zone), true
 	}
-	slices.Sort(names)
-	list, err := desired.ZonesOf(x.ctx, x.Server, slices.Compact(names), stored)
+	list, err := desired.ZonesOf(x.ctx, x.Server, lists.Unique(names), stored)
 	if err != nil {
 		return err
 	}

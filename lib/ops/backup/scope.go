@@ -16,6 +16,7 @@ import (
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // scope is what a rollback covers. Its paths are relative to the user's directory.
@@ -64,8 +65,7 @@ func (w *swap) prepare(name string, inLive bool) (names []string, err error) {
 	if err := errors.Join(err, readErr); err != nil {
 		return nil, err
 	}
-	slices.Sort(entries)
-	for _, entry := range slices.Compact(entries) {
+	for _, entry := range lists.Unique(entries) {
 		below, err := w.prepare(path.Join(name, entry), inLive)
 		if names = append(names, below...); err != nil {
 			return nil, err

@@ -3,7 +3,6 @@ package backup
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"os"
 	"path"
@@ -212,11 +211,10 @@ func (r *snapshotRun) takeInventory() error {
 		}
 	}
 	slices.SortFunc(r.sites, func(a, b *site.Site) int { return strings.Compare(a.Domain, b.Domain) })
-	text, err := json.Marshal(catalog.Accounts)
-	if err := errors.Join(err, atomicfile.MkdirAll(filepath.Join("/", r.Root, snapshot.Inventory), 0o700)); err != nil {
+	if err := atomicfile.MkdirAll(filepath.Join("/", r.Root, snapshot.Inventory), 0o700); err != nil {
 		return err
 	}
-	return atomicfile.Write(filepath.Join("/", r.Root, snapshot.AccountsFile), text, 0o600)
+	return atomicfile.WriteJSON(filepath.Join("/", r.Root, snapshot.AccountsFile), catalog.Accounts)
 }
 
 // markUnread records in a new snapshot whose files restic could not read.

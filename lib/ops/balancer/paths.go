@@ -2,7 +2,6 @@ package balancer
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"maps"
 	"os"
@@ -57,8 +56,7 @@ func WarnOfPaths(ui local.UI, results []PathResult) {
 // savedPaths returns the last results, or nil if an earlier version set up this manager and no test has run
 // since. The next test replaces a file that cannot be read.
 func savedPaths(s *local.Server) (list []PathResult) {
-	text, _ := os.ReadFile(s.PathTests)
-	_ = json.Unmarshal(text, &list)
+	_ = atomicfile.ReadJSON(s.PathTests, &list)
 	return list
 }
 
@@ -86,12 +84,11 @@ func savePaths(s *local.Server, results []PathResult, inUse bool) error {
 		r.Awaited, r.Passed, r.Repeated = r.Awaited && old.Awaited, old.Passed || r.Passed || r.Node != "" && r.Status == prereq.OK, r.Status == old.Status && (r.Absent == old.Absent || r.Status == prereq.Fail)
 		return r
 	})
-	text, err := json.Marshal(after)
-	if err != nil || slices.Equal(before, after) {
-		return err
+	if slices.Equal(before, after) {
+		return nil
 	}
 	defer daemon.Poke(s.Balance)
-	return atomicfile.Write(s.PathTests, text, 0o600)
+	return atomicfile.WriteJSON(s.PathTests, after)
 }
 
 const notTested = "its network path has not been tested yet"

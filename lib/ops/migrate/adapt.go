@@ -14,6 +14,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // adapter changes the files of a clone, so that it uses its own databases, directory and address.
@@ -102,8 +103,7 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 	if slices.Sort(changed); changed != nil {
 		r.result.Notes = append(r.result.Notes, "adapted to the copy: "+human.JoinAtMost(changed, 20))
 	}
-	slices.Sort(reasons)
-	for _, reason := range slices.Compact(reasons) {
+	for _, reason := range lists.Unique(reasons) {
 		r.Skip("the copy is suspended, because %s", reason)
 	}
 	if s.Suspended = reasons != nil; s.Suspended && !r.moving {

@@ -175,7 +175,7 @@ func (here *Host) EnablesUnits() bool { return !here.Sandboxed() && host.Systemd
 
 // Lock keeps other runs of iwx-cluster-setup from changing this server, until the verb has ended. It
 // locks the directory of the state itself, so that no file is left.
-func (here *Host) Lock() error {
+func (here *Host) Lock() (err error) {
 	if here.lockFile != nil {
 		return nil
 	}
@@ -184,15 +184,7 @@ func (here *Host) Lock() error {
 			return err
 		}
 	}
-	dir, err := os.Open(here.Lib)
-	if err != nil {
-		return err
-	}
-	if err = flock.TryLock(dir); err == nil {
-		here.lockFile = dir
-		return nil
-	}
-	dir.Close()
+	here.lockFile, err = flock.Dir(here.Lib, flock.TryLock)
 	if errors.Is(err, flock.ErrTaken) {
 		return fault.Hint(fault.New(fault.Busy, "another iwx-cluster-setup is running on this server"), "wait for it to finish, then try again")
 	}

@@ -14,7 +14,6 @@ import (
 	"iwx/lib/site/account"
 	"iwx/lib/state"
 	"iwx/lib/sys/flock"
-	"iwx/lib/sys/wait"
 )
 
 // cleanupLock returns the file of which each command that cleans a suspended site of a user holds a shared lock. So
@@ -38,12 +37,11 @@ func BeginCleanup(ctx context.Context, server *local.Server, s *site.Site) (io.C
 	if err := os.MkdirAll(server.Run, 0o700); err != nil {
 		return nil, err
 	}
-	f, err := flock.Open(cleanupLock(server, s.User))
+	f, err := flock.File(cleanupLock(server, s.User), func(f *os.File) error {
+		return flock.Retry(ctx, 10*time.Millisecond, func() error { return flock.TryShare(f) })
+	})
 	if err != nil {
 		return nil, err
-	}
-	if err := wait.Until(ctx, wait.Every(10*time.Millisecond), func() (bool, error) { return flock.TryShare(f) == nil, nil }); err != nil {
-		return nil, errors.Join(err, f.Close())
 	}
 	PauseDatabases(ctx, server, s)
 	return f, nil

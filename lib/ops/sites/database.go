@@ -110,8 +110,7 @@ func databaseNames(sites []*site.Site) []string {
 			names = append(names, u.Name)
 		}
 	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return lists.Unique(names)
 }
 
 // makeDatabases creates and fills the new databases, and changes database users and connection limits. It adds a

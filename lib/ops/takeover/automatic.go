@@ -52,11 +52,7 @@ func ReadAttempt(s *local.Server) (*Attempt, error) {
 
 // Write stores the attempt.
 func (a *Attempt) Write(s *local.Server) error {
-	text, err := json.Marshal(a)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(s.Paths.Failover, text, 0o600)
+	return atomicfile.WriteJSON(s.Paths.Failover, a)
 }
 
 // CheckReplicaFit fails if a failover to the standby s could lose confirmed database writes. seen is when the manager's

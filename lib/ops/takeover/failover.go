@@ -74,9 +74,9 @@ func (p *promotion) announce() error {
 	}
 	p.announced = true
 	saved, err := p.Store.Profile().Load(p.Ctx)
-	lock, lockErr := flock.Open(failover.LockFile(p.Run))
+	lock, lockErr := flock.File(failover.LockFile(p.Run), flock.Lock)
 	p.held = append(p.held, func() { lock.Close() })
-	if err = cmp.Or(err, lockErr, flock.Lock(lock)); err != nil {
+	if err = cmp.Or(err, lockErr); err != nil {
 		return err
 	}
 	if spec := failover.Of(saved.Desired.Items); spec.Armed() && !p.known.Automatic { // otherwise the daemon has told it

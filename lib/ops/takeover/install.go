@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -260,10 +259,7 @@ func (u *unpacked) place(here *setup.Host, f statebackup.Entry) error {
 	if f.Name == setup.BackupConfig {
 		return local.WriteSettings(here.Paths.Config, data)
 	}
-	if err := atomicfile.MkdirAll(filepath.Dir(to), 0o755); err != nil {
-		return err
-	}
-	return atomicfile.Write(to, data, mode)
+	return atomicfile.WriteWithDir(to, data, mode)
 }
 
 // hasOwnSettings reports whether this server has an edited iwx.toml, and the backup has none to replace it.
@@ -295,7 +291,7 @@ func placeState(p host.Paths, from string) error {
 		old = []string{"", "-wal", "-shm"}
 	}
 	for _, suffix := range old {
-		if err := os.Remove(p.State + suffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := atomicfile.Remove(p.State + suffix); err != nil {
 			return err
 		}
 	}

@@ -2,10 +2,8 @@ package takeover
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -44,8 +42,7 @@ func monitorFile(s *local.Server) string { return filepath.Join(s.Run, "failover
 // OpenMonitor returns a monitor that continues where the previous daemon has stopped.
 func OpenMonitor(s *local.Server) *Monitor {
 	m := &Monitor{server: s, db: database.ReplicaOf(s)}
-	text, _ := os.ReadFile(monitorFile(s))
-	_ = json.Unmarshal(text, m) // There is none after a boot.
+	_ = atomicfile.ReadJSON(monitorFile(s), m) // There is none after a boot.
 	return m
 }
 
@@ -110,8 +107,7 @@ func (m *Monitor) Check(ctx context.Context, log *slog.Logger) (err error) {
 	} else if errors.Is(answer, failover.ErrDenied) {
 		m.Wanted = job.Clock()
 	}
-	text, _ := json.Marshal(m)
-	return errors.Join(err, atomicfile.Write(monitorFile(m.server), text, 0o600))
+	return errors.Join(err, atomicfile.WriteJSON(monitorFile(m.server), m))
 }
 
 // checkDisks returns a directory on a read-only disk and one on a full disk, among the state, the databases and dirs.

@@ -97,8 +97,7 @@ func Rejoin(here *setup.Host, o RejoinOptions) error {
 		return err
 	}
 	outliveTerminal() // Until this has finished, the cluster has no standby.
-	text, _ = json.Marshal(r.plan)
-	if err := errors.Join(atomicfile.MkdirAll(filepath.Dir(file), 0o700), atomicfile.Write(file, text, 0o600)); err != nil {
+	if err := errors.Join(atomicfile.MkdirAll(filepath.Dir(file), 0o700), atomicfile.WriteJSON(file, r.plan)); err != nil {
 		return err
 	}
 	for _, step := range []func() error{r.resign, r.keepReserve, r.join, r.offerDatabases, r.merge} {

@@ -22,7 +22,6 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/flock"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
@@ -213,13 +212,7 @@ func (p *promotion) promoteReplica() *databases {
 
 // lockReplica keeps a promotion and the daemon from promoting the replica at the same time.
 func lockReplica(ctx context.Context, s *local.Server, promote func(*database.Replica) (bool, error)) (wasReplica bool, err error) {
-	var lock io.Closer
-	err = wait.Until(ctx, wait.Every(100*time.Millisecond), func() (done bool, err error) {
-		if lock, err = standby.Lock(mirrorDir(s)); errors.Is(err, flock.ErrTaken) {
-			return false, nil
-		}
-		return true, err
-	})
+	lock, err := awaitMirrorLock(ctx, mirrorDir(s))
 	if err != nil {
 		return false, err
 	}

@@ -3,7 +3,6 @@ package takeover
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -16,12 +15,20 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
 	"iwx/lib/sys/human"
-	"iwx/lib/sys/wait"
 )
 
 // longCopy is how long the copy of changed files may take. Visitors wait for it, and the manager limits the
 // time of a switch.
 const longCopy = 3 * time.Minute
+
+// awaitMirrorLock waits until standby.Lock succeeds.
+func awaitMirrorLock(ctx context.Context, directory string) (lock io.Closer, err error) {
+	err = flock.Retry(ctx, 100*time.Millisecond, func() (err error) {
+		lock, err = standby.Lock(directory)
+		return err
+	})
+	return lock, err
+}
 
 // lockMirror waits until the daemon's run of the mirror has ended, and locks the mirror. The daemon keeps running, or
 // the manager would report this server as unreachable.
@@ -37,19 +44,11 @@ func (p *promotion) lockMirror() (err error) {
 		return err
 	}
 	done := p.AnnounceIfSlow("wait for the current run of the mirror")
-	err = wait.Until(p.Ctx, wait.Every(100*time.Millisecond), func() (bool, error) {
-		lock, err := standby.Lock(p.known.Spec.Directory)
-		if errors.Is(err, flock.ErrTaken) {
-			return false, nil
-		}
-		if err == nil {
-			p.held = append(p.held, func() { lock.Close() })
-		}
-		return true, err
-	})
+	lock, err := awaitMirrorLock(p.Ctx, p.known.Spec.Directory)
 	if done(); err != nil {
 		return err
 	}
+	p.held = append(p.held, func() { lock.Close() })
 	p.known.Answers, err = p.tryManager(func() error {
 		_, err := p.client.Mirror(p.Ctx, p.recipient, "", false)
 		return err

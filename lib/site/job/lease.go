@@ -9,7 +9,6 @@ package job
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -34,10 +33,7 @@ type Lease struct {
 
 // Write saves the lease for all users to read. The boot is in the file too: Clock begins again.
 func (l Lease) Write(path string) error {
-	if err := atomicfile.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return err
-	}
-	return atomicfile.Write(path, fmt.Appendf(nil, "%s %d %s\n", boot(), l.Until.Milliseconds(), l.Server), 0o644)
+	return atomicfile.WriteWithDir(path, fmt.Appendf(nil, "%s %d %s\n", boot(), l.Until.Milliseconds(), l.Server), 0o644)
 }
 
 // ReadLease returns the lease in a file. It returns the zero Lease if there is none, if it has ended, or if

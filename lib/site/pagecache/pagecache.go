@@ -125,9 +125,7 @@ func (c *Cache) drain(ctx context.Context) {
 	if c.varnish == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, drainLimit)
-	defer cancel()
-	_ = wait.Until(ctx, wait.Every(50*time.Millisecond), func() (bool, error) {
+	_ = wait.Poll(ctx, drainLimit, 50*time.Millisecond, func() (bool, error) {
 		table, err := os.ReadFile("/proc/self/net/unix")
 		return bytes.Count(table, []byte(" "+c.CacheSocket()+"\n")) <= 1, err // One is the listener.
 	})

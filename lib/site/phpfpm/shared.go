@@ -97,9 +97,7 @@ func RemoveSharedPools(ctx context.Context, root string, domains []string) (err 
 
 // awaitIdle waits a while until the sockets have no connections: a reload kills requests after ten seconds.
 func awaitIdle(ctx context.Context, sockets map[string]bool) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
-	defer cancel()
-	_ = wait.Until(ctx, wait.Every(200*time.Millisecond), func() (bool, error) {
+	_ = wait.Poll(ctx, 2*time.Minute, 200*time.Millisecond, func() (bool, error) {
 		const flags, path, listens = 3, 7, "00010000" // proc_net(5)
 		table, err := os.ReadFile("/proc/self/net/unix")
 		for line := range strings.Lines(string(table)) {

@@ -187,9 +187,7 @@ func (p postfix) Reload(ctx context.Context) error {
 	}
 
 	// Until those have exited, a flush of the queue would take the old routes. That normally takes milliseconds.
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
-	_ = wait.Until(ctx, wait.Every(20*time.Millisecond), func() (bool, error) {
+	_ = wait.Poll(ctx, 3*time.Second, 20*time.Millisecond, func() (bool, error) {
 		return !slices.ContainsFunc(routers(pid), func(p int) bool { return slices.Contains(old, p) }), nil
 	})
 	return nil

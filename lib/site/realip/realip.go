@@ -13,7 +13,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"net/netip"
 	"os"
@@ -126,7 +125,7 @@ func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
 	if err := a.changeAll(ctx, item, nil); err != nil {
 		return err
 	}
-	if err := os.Remove(a.Pending); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTEMPTY) {
+	if err := atomicfile.Remove(a.Pending); err != nil && !errors.Is(err, syscall.ENOTEMPTY) {
 		return err
 	}
 	return nil

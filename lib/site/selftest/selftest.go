@@ -124,8 +124,7 @@ func SaveOut(p host.Paths, out map[string]string) {
 		_ = os.Remove(p.SelfTestOut) // It is usually missing.
 		return
 	}
-	text, _ := json.Marshal(out)                     // It has only texts.
-	_ = atomicfile.Write(p.SelfTestOut, text, 0o600) // The next pulse tries again.
+	_ = atomicfile.WriteJSON(p.SelfTestOut, out) // The next pulse tries again.
 }
 
 // Out returns the saved verdict. It expires when the manager falls silent, since the other servers may then be no better.
@@ -136,7 +135,6 @@ func Out(p host.Paths) (out map[string]string) {
 
 func readRecent(path string, into any) {
 	if info, err := os.Stat(path); err == nil && wait.FileAge(info.ModTime()) <= resultLasts {
-		text, _ := os.ReadFile(path)
-		_ = json.Unmarshal(text, into) // A damaged file counts as a missing one.
+		_ = atomicfile.ReadJSON(path, into) // A damaged file counts as a missing one.
 	}
 }

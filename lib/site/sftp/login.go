@@ -145,14 +145,11 @@ func Login(ctx context.Context, root, user, host, password string, now time.Time
 
 // try checks a password unless the client is blocked, and records the result.
 func (s sshd) try(ctx context.Context, a attempt, password, hash string) error {
-	file, err := flock.Open(s.at("run/iwx-sftp.logins")) // SELinux lets sshd create a file here, but no directory
+	file, err := flock.File(s.at("run/iwx-sftp.logins"), flock.Lock) // SELinux lets sshd create a file here, but no directory
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	if err := flock.Lock(file); err != nil {
-		return err
-	}
 	text, err := io.ReadAll(file)
 	if err != nil {
 		return err

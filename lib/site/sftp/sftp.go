@@ -23,8 +23,8 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/site/localhost"
-	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
@@ -248,10 +248,7 @@ func (s sshd) write(text string) error {
 	if text == "" {
 		return atomicfile.Remove(s.included())
 	}
-	if err := atomicfile.MkdirAll(filepath.Dir(s.included()), 0o755); err != nil {
-		return err
-	}
-	return atomicfile.Write(s.included(), []byte(text), 0o600)
+	return atomicfile.WriteWithDir(s.included(), []byte(text), 0o600)
 }
 
 func (s sshd) installed() bool {
@@ -290,7 +287,7 @@ func (s sshd) effective(ctx context.Context, user string) (string, error) {
 	ctx, cancel := fault.WithTimeout(ctx, limit, "sshd -T")
 	defer cancel()
 	// sshd fails if its configuration has a condition about something that is not given here.
-	out, err := vhost.Run(ctx, "sshd", "-T", "-f", s.config(), "-C", "host=localhost,addr=127.0.0.1,laddr=127.0.0.1,lport=22,user="+cmp.Or(user, "root"))
+	out, err := command.Combined(ctx, "sshd", "-T", "-f", s.config(), "-C", "host=localhost,addr=127.0.0.1,laddr=127.0.0.1,lport=22,user="+cmp.Or(user, "root"))
 	if err != nil {
 		return "", fault.Hint(fmt.Errorf("sshd rejects its configuration: %w", err), "sshd -t")
 	}

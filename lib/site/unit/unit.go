@@ -11,7 +11,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -25,6 +24,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // Site is what iwx-sited knows about a site.
@@ -203,14 +203,7 @@ func (u Units) File(domain string) string {
 
 // Read returns the stored unit of a site, or nil if there is none.
 func (u Units) Read(domain string) (s *Site, err error) {
-	text, err := os.ReadFile(u.File(domain))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &s)
-	}
-	if err != nil {
+	if err := atomicfile.ReadJSON(u.File(domain), &s); err != nil {
 		return nil, fault.Errorf("%s: %w", u.File(domain), err)
 	}
 	return s, nil
@@ -230,8 +223,7 @@ func (u Units) Domains() (domains []string) {
 // Unknown returns the domains that have a unit or a pool in a shared PHP-FPM, and are not known.
 func (u Units) Unknown(known func(domain string) bool) []string {
 	domains := slices.AppendSeq(u.Domains(), maps.Keys(phpfpm.SharedPools(u.Root)))
-	slices.Sort(domains)
-	return slices.DeleteFunc(slices.Compact(domains), known)
+	return slices.DeleteFunc(lists.Unique(domains), known)
 }
 
 // Put stores the units of sites, and returns when their sockets listen. Services that are no longer wanted stay;

@@ -16,6 +16,7 @@ import (
 	"iwx/lib/site/weblog"
 	"iwx/lib/site/webmodule"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
 )
 
@@ -248,7 +249,7 @@ func (s *Server) nginxRefusal(names, flags, ipv4Flags string) string {
 // http2 returns how this nginx turns on HTTP/2: by a directive since 1.25.1, and before that by a flag in one of
 // the listen directives for an address. Both are empty if it lacks the module.
 func (s *Server) http2() (directive, flag string) {
-	about, _ := Run(context.Background(), "nginx", "-V") // it reads no files
+	about, _ := command.Combined(context.Background(), "nginx", "-V") // it reads no files
 	var major, minor, patch int
 	_, version, _ := strings.Cut(about, "/")
 	_, _ = fmt.Sscanf(version, "%d.%d.%d", &major, &minor, &patch)

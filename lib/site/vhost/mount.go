@@ -13,6 +13,7 @@ import (
 
 	"iwx/lib/converge/nfs"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/systemd"
@@ -110,7 +111,7 @@ func (s *Server) isMountStale(ctx context.Context, dir string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	identity, err := Run(ctx, "stat", "--format=%d:%i", namespace+"/root"+MountRoot+dir+"/.", dir+"/.")
+	identity, err := command.Combined(ctx, "stat", "--format=%d:%i", namespace+"/root"+MountRoot+dir+"/.", dir+"/.")
 	both := strings.Fields(identity)
 	return err == nil && len(both) == 2 && both[0] != both[1], err
 }
@@ -168,7 +169,7 @@ func (s *Server) mountable(ctx context.Context) bool { return s.wantsMounts() &&
 // containers each fail in their own way. Containers have no automounts.
 func canMount(ctx context.Context) bool {
 	const try = `test -e /dev/autofs && mount -o bind,nosymfollow /run /run && grep -q '^[^ ]* [^ ]* [^ ]* [^ ]* /run [^ ]*nosymfollow' /proc/self/mountinfo`
-	_, err := Run(ctx, "unshare", "--mount", "sh", "-c", try)
+	_, err := command.Combined(ctx, "unshare", "--mount", "sh", "-c", try)
 	return err == nil
 }
 

@@ -133,19 +133,10 @@ func (s *Server) save(changes []Change) error {
 	if err := atomicfile.MkdirAll(filepath.Dir(s.undo), 0o700); err != nil {
 		return err
 	}
-	for _, f := range []struct {
-		path    string
-		content any
-	}{{s.loaded, loaded}, {s.undo, old}} {
-		text, err := json.Marshal(f.content)
-		if err == nil {
-			err = atomicfile.Write(f.path, text, 0o600)
-		}
-		if err != nil {
-			return err
-		}
+	if err := atomicfile.WriteJSON(s.loaded, loaded); err != nil {
+		return err
 	}
-	return nil
+	return atomicfile.WriteJSON(s.undo, old)
 }
 
 // write writes or removes the virtual hosts of the changes, and sets aside or brings back the files that

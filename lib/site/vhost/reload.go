@@ -17,6 +17,7 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/process"
@@ -275,9 +276,9 @@ func (s *Server) restart(ctx context.Context, pid int) (err error) {
 	switch {
 	case s.Root == "": // done above
 	case s.Syntax == "nginx":
-		_, err = Run(limited, "nginx", "-c", s.belowRoot(s.config), "-g", "daemon on;")
+		_, err = command.Combined(limited, "nginx", "-c", s.belowRoot(s.config), "-g", "daemon on;")
 	default:
-		_, err = Run(limited, s.Name, "-f", s.belowRoot(s.config), "-k", "start")
+		_, err = command.Combined(limited, s.Name, "-f", s.belowRoot(s.config), "-k", "start")
 	}
 	if err != nil {
 		return err

@@ -284,19 +284,5 @@ func (s *Server) queryWithin(ctx context.Context, limit time.Duration, config st
 	case config != "":
 		args = append(args, "-f", config)
 	}
-	return Run(ctx, program, args...)
-}
-
-// Run runs a program, and returns its standard output and standard error together. If the program fails, the
-// error contains that output.
-func Run(ctx context.Context, program string, args ...string) (string, error) {
-	out, err := command.Messages(command.New(ctx, program, args...))
-	if err == nil {
-		return out, nil
-	}
-	if late := fault.ExplainTimeout(ctx, err); late != err {
-		return "", late
-	}
-	text := strings.TrimSpace(out)
-	return "", fault.New(fault.Failed, "%s %s: %w\n%s", program, strings.Join(args, " "), err, text)
+	return command.Combined(ctx, program, args...)
 }

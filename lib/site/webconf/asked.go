@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // unixSocket matches the path of a socket, in the forms of both servers.
@@ -131,8 +132,7 @@ func (s *Served) Examples(f *Website, settings map[string]string) (paths []strin
 			x.add(path.Join("/", path.Dir(name)), list)
 		}
 	}
-	slices.Sort(x.paths)
-	return slices.Compact(x.paths)
+	return lists.Unique(x.paths)
 }
 
 type examples struct {

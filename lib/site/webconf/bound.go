@@ -75,13 +75,6 @@ func ParseListen(listen string) netip.AddrPort {
 	return netip.AddrPortFrom(addr, uint16(number))
 }
 
-// isPublic reports whether everybody can reach an address. A site is at all addresses, so that it would
-// publish a virtual host that is bound to another kind.
-func isPublic(addr netip.Addr) bool {
-	carrier := netip.MustParsePrefix("100.64.0.0/10") // RFC 6598; VPNs use it too
-	return addr.IsGlobalUnicast() && !addr.IsPrivate() && !carrier.Contains(addr)
-}
-
 // Address returns an IPv4 address to which the website is bound; it is not valid if there is none.
 func (f *Website) Address() netip.Addr {
 	for _, b := range f.blocks {

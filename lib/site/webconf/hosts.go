@@ -8,7 +8,9 @@ import (
 	"strings"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // Website is a website that iwx has not made: the virtual hosts that have names in common, such as those at
@@ -221,7 +223,8 @@ func (b *block) findObstacles(shared []netip.AddrPort) {
 	for _, listen := range b.listens { // sites are at all addresses, at port 80 and with TLS at 443
 		_, port := splitListen(listen)
 		switch at := ParseListen(listen); {
-		case !at.Addr().IsUnspecified() && !(isPublic(at.Addr()) && slices.Contains(shared, at)):
+		// A site listens on all addresses, so it would publish a virtual host that is bound to a private one.
+		case !at.Addr().IsUnspecified() && !(host.IsPublic(at.Addr()) && slices.Contains(shared, at)):
 			b.obstacle("is bound to the address %s, but templates use all addresses", listen)
 		case port != "80" && port != "443":
 			b.obstacle("listens on port %s, but templates use 80 and 443", port)
@@ -346,8 +349,7 @@ func (g group) obstacles(main *block, f *Website) (list []error) {
 				places = append(places, plainName(name)+":"+port)
 			}
 		}
-		slices.Sort(places)
-		for _, place := range slices.Compact(places) {
+		for _, place := range lists.Unique(places) {
 			if seen[place] {
 				add("has a second virtual host with the same name, %s", place)
 			}

@@ -132,11 +132,7 @@ func (c *Counts) SaveSent(path string, to uint64) error {
 }
 
 func (c *Counts) save(path string) error {
-	text, err := json.Marshal(c)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(path, text, 0o600)
+	return atomicfile.WriteJSON(path, c)
 }
 
 // fullyCounted is the offset in Counts.Logs of a compressed file that has been counted to its end.

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // Need is a module that a configuration needs, and the first directive that needs it.
@@ -191,8 +192,7 @@ func Names(syntax, listing string) (names []string) {
 	for _, found := range regexp.MustCompile(pattern).FindAllStringSubmatch(listing, -1) {
 		names = append(names, found[1])
 	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return lists.Unique(names)
 }
 
 // Lists reports whether a server has a module, given the result of Names. For Apache, a version may follow

@@ -194,6 +194,14 @@ func Write(path string, data []byte, mode fs.FileMode) error {
 	return WriteAs(path, data, mode, -1, -1)
 }
 
+// WriteWithDir is like Write, but first creates the file's directory, with mode 0755, if that is missing.
+func WriteWithDir(path string, data []byte, mode fs.FileMode) error {
+	if err := MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	return Write(path, data, mode)
+}
+
 // WriteAs is Write for a file with another owner and group, as for os.Chown.
 func WriteAs(path string, data []byte, mode fs.FileMode, uid, gid int) error {
 	f, err := Create(path, mode)

@@ -99,6 +99,17 @@ func Messages(cmd *exec.Cmd) (string, error) {
 	return out.String(), err
 }
 
+// Combined runs one of the system's programs and returns its standard output and standard error together. If the
+// program fails, the error contains that output.
+func Combined(ctx context.Context, program string, args ...string) (string, error) {
+	out, err := Messages(New(ctx, program, args...))
+	if err == nil {
+		return out, nil
+	}
+	err = fault.New(fault.Failed, "%s %s: %w\n%s", program, strings.Join(args, " "), err, strings.TrimSpace(out))
+	return "", fault.ExplainTimeout(ctx, err)
+}
+
 // Clean prepares one of the system's programs with nothing but the locale and the system's PATH in its environment.
 func Clean(ctx context.Context, program string, args ...string) *exec.Cmd {
 	cmd := New(ctx, program, args...)
@@ -110,3 +121,6 @@ func Clean(ctx context.Context, program string, args ...string) *exec.Cmd {
 func Run(ctx context.Context, program string, args ...string) ([]byte, error) {
 	return Capture(Clean(ctx, program, args...))
 }
+
+// Func is the type of Run, for code whose tests replace the programs that it runs.
+type Func func(ctx context.Context, program string, args ...string) ([]byte, error)

@@ -11,14 +11,12 @@ import (
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // Find returns the key with a name. The error suggests the nearest one.
 func Find(name string) (Key, error) {
-	known := map[string]Key{}
-	for _, k := range Keys() {
-		known[k.Name] = k
-	}
+	known := lists.ByKey(Keys(), func(k Key) string { return k.Name })
 	if k, ok := known[name]; ok {
 		return k, nil
 	}

@@ -159,10 +159,7 @@ func decode(c *Config, data []byte) Problems {
 		c.Storage.Shares = make([]Share, n)
 		setDefaults(c)
 	}
-	known := map[string]Key{}
-	for _, k := range keys(c) {
-		known[k.Name] = k
-	}
+	known := lists.ByKey(keys(c), func(k Key) string { return k.Name })
 	lines := keyLines(string(data))
 	var problems Problems
 	report := func(name, what string) {

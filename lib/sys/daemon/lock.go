@@ -15,7 +15,6 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
-	"iwx/lib/sys/wait"
 )
 
 // Lock makes sure that only one daemon of a unit runs on a server. It locks the file at
@@ -88,14 +87,7 @@ func WaitLock(ctx context.Context, path string, limit time.Duration, doing strin
 	}
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	// Try again and again: a blocking flock(2) could not be cancelled.
-	err = wait.Until(limited, wait.Every(lockEvery), func() (bool, error) {
-		err := flock.TryLock(f)
-		if errors.Is(err, flock.ErrTaken) {
-			return false, nil
-		}
-		return true, err
-	})
+	err = flock.Retry(limited, lockEvery, func() error { return flock.TryLock(f) })
 	if err == nil {
 		return f, nil
 	}

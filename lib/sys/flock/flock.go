@@ -4,9 +4,13 @@
 package flock
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
+	"time"
+
+	"iwx/lib/sys/wait"
 
 	"golang.org/x/sys/unix"
 )
@@ -18,6 +22,39 @@ const ErrTaken = unix.EWOULDBLOCK
 // removes it: two processes could then have different files of that name locked.
 func Open(path string) (*os.File, error) {
 	return os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+}
+
+// File opens a lock file as Open does, and locks it with Lock, TryLock or TryShare. The caller closes it.
+func File(path string, lock func(*os.File) error) (*os.File, error) {
+	return openLocked(Open, path, lock)
+}
+
+// Dir is like File for an existing directory, which leaves no lock file behind.
+func Dir(path string, lock func(*os.File) error) (*os.File, error) {
+	return openLocked(os.Open, path, lock)
+}
+
+func openLocked(open func(string) (*os.File, error), path string, lock func(*os.File) error) (*os.File, error) {
+	f, err := open(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := lock(f); err != nil {
+		f.Close()
+		return nil, err
+	}
+	return f, nil
+}
+
+// Retry calls try at an interval for as long as it fails with ErrTaken. Unlike Lock, it stops waiting when ctx ends.
+func Retry(ctx context.Context, interval time.Duration, try func() error) error {
+	return wait.Until(ctx, wait.Every(interval), func() (bool, error) {
+		err := try()
+		if errors.Is(err, ErrTaken) {
+			return false, nil
+		}
+		return true, err
+	})
 }
 
 // Lock waits for the exclusive lock, in the order in which processes came. The wait

@@ -207,9 +207,7 @@ func ModulePackage(server, module string) string {
 func WebServers() (names []string) {
 	for _, f := range Families() {
 		for _, w := range f.Web {
-			if !slices.Contains(names, w.Name) {
-				names = append(names, w.Name)
-			}
+			names = lists.AppendNew(names, w.Name)
 		}
 	}
 	slices.Sort(names)

@@ -61,7 +61,7 @@ func Read(root string, given ...netip.Addr) (Facts, error) {
 	f := Facts{
 		MachineID: id,
 		Arch:      runtime.GOARCH,
-		BootID:    firstLine("/proc/sys/kernel/random/boot_id"),
+		BootID:    BootID(),
 		Kernel:    firstLine("/proc/sys/kernel/osrelease"),
 		Container: container("/"),
 		Systemd:   SystemdRunning(),
@@ -84,6 +84,9 @@ func Read(root string, given ...netip.Addr) (Facts, error) {
 	}
 	return f, nil
 }
+
+// BootID returns a UUID that is new at every boot, or "" if it cannot be read.
+func BootID() string { return firstLine("/proc/sys/kernel/random/boot_id") }
 
 // firstLine returns the first line of a small file, "" if there is none.
 func firstLine(path string) string {

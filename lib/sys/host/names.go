@@ -15,6 +15,7 @@ import (
 
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Account is a user of this machine, from its files or its name service.
@@ -123,9 +124,7 @@ func GroupsOf(ctx context.Context, a Account) ([]uint32, error) {
 		if err != nil {
 			return nil, fmt.Errorf("groups of user %s: %q is not a number", a.Name, text)
 		}
-		if !slices.Contains(groups, uint32(gid)) {
-			groups = append(groups, uint32(gid))
-		}
+		groups = lists.AppendNew(groups, uint32(gid))
 	}
 	return groups, nil
 }

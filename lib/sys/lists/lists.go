@@ -2,6 +2,7 @@
 package lists
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 )
@@ -58,4 +59,30 @@ func Set[T comparable](list []T) map[T]bool {
 // Join returns the texts of the elements, with the separator between them.
 func Join[T any](list []T, separator string, text func(T) string) string {
 	return strings.Join(Map(list, text), separator)
+}
+
+// Unique returns the distinct elements, sorted.
+func Unique[S ~[]T, T cmp.Ordered](list S) S {
+	list = slices.Clone(list)
+	slices.Sort(list)
+	return slices.Compact(list)
+}
+
+// AppendNew is like append, but skips the elements that the list already contains.
+func AppendNew[S ~[]T, T comparable](list S, more ...T) S {
+	for _, v := range more {
+		if !slices.Contains(list, v) {
+			list = append(list, v)
+		}
+	}
+	return list
+}
+
+// ByKey returns a map from keys to elements. If several elements have the same key, the last one wins.
+func ByKey[T any, K comparable](list []T, key func(T) K) map[K]T {
+	index := make(map[K]T, len(list))
+	for _, v := range list {
+		index[key(v)] = v
+	}
+	return index
 }

@@ -13,6 +13,7 @@ import (
 
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // aptUpgrade returns the arguments for upgrading the named packages, or all. A new kernel is a new package.
@@ -79,8 +80,7 @@ func (m Manager) Pending(ctx context.Context) (names, keptBack []string, err err
 	for _, match := range regexp.MustCompile(`(?:kept back|due to phasing):((?:\n .*)+)`).FindAllSubmatch(out, -1) {
 		keptBack = append(keptBack, strings.Fields(string(match[1]))...)
 	}
-	slices.Sort(names)
-	return slices.Compact(names), keptBack, nil
+	return lists.Unique(names), keptBack, nil
 }
 
 // UpgradeScript returns a shell command that upgrades one package, for a server that cannot call Upgrade.

@@ -2,12 +2,9 @@ package panics
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -94,12 +91,9 @@ func (c *Counter) write() error {
 	if !c.dirty {
 		return nil
 	}
-	data, err := json.Marshal(c.count)
+	err := atomicfile.MkdirAll(filepath.Dir(c.path), 0o700)
 	if err == nil {
-		err = atomicfile.MkdirAll(filepath.Dir(c.path), 0o700)
-	}
-	if err == nil {
-		err = atomicfile.Write(c.path, data, 0o600)
+		err = atomicfile.WriteJSON(c.path, c.count)
 	}
 	c.written, c.dirty = c.now(), err != nil
 	return err
@@ -124,14 +118,7 @@ func Read(dir string) (list []Count, err error) {
 
 // read returns the count in a file, a zero one if there is no file.
 func read(path string) (c Count, err error) {
-	data, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return c, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(data, &c)
-	}
-	if err != nil {
+	if err := atomicfile.ReadJSON(path, &c); err != nil {
 		return Count{}, fmt.Errorf("%s: %w", path, err)
 	}
 	return c, nil

@@ -23,6 +23,8 @@ import (
 	"syscall"
 	"time"
 
+	"iwx/lib/sys/atomicfile"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -42,6 +44,34 @@ func Name(dir, base string) (name string, release func(), err error) {
 		return "", nil, &fs.PathError{Op: "open", Path: dir, Err: err}
 	}
 	return fmt.Sprintf("/proc/self/fd/%d/%s", fd, base), func() { unix.Close(fd) }, nil
+}
+
+// DialUnix connects to the Unix socket base in dir, however long that path is.
+func DialUnix(ctx context.Context, dir, base string) (*net.UnixConn, error) {
+	name, release, err := Name(dir, base)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	return new(net.Dialer).DialUnix(ctx, "unix", nil, &net.UnixAddr{Name: name, Net: "unix"})
+}
+
+// ListenUnix creates the Unix socket base in dir, however long that path is. It replaces a socket that an earlier process
+// has left. Closing the listener does not remove the socket.
+func ListenUnix(dir, base string) (*net.UnixListener, error) {
+	name, release, err := Name(dir, base)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	if err := atomicfile.Remove(filepath.Join(dir, base)); err != nil {
+		return nil, err
+	}
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: name, Net: "unix"})
+	if err == nil {
+		l.SetUnlinkOnClose(false) // By then, its short name may belong to another socket.
+	}
+	return l, err
 }
 
 // FreeBind returns the Control of a net.ListenConfig with which the address need not be

@@ -53,6 +53,13 @@ func Until(ctx context.Context, pause func(took time.Duration) time.Duration, do
 	}
 }
 
+// Poll is like Until with a fixed interval and a time limit, after which it returns context.DeadlineExceeded.
+func Poll(ctx context.Context, limit, interval time.Duration, done func() (bool, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	return Until(ctx, Every(interval), done)
+}
+
 // Soon is Until for what is usually over in milliseconds. A pause is a sixteenth of the time that has passed,
 // and never more than longest.
 func Soon(ctx context.Context, longest time.Duration, done func() (bool, error)) error {

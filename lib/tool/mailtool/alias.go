@@ -10,6 +10,7 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 type aliasVerbs struct {
@@ -136,8 +137,7 @@ func presentTargets(a *mail.Address, texts []string) (targets []string, err erro
 // changeTargets returns a sorted list with some targets added and others removed.
 func changeTargets(list, added, removed []string) []string {
 	list = slices.DeleteFunc(slices.Concat(list, added), func(target string) bool { return slices.Contains(removed, target) })
-	slices.Sort(list)
-	return slices.Compact(list)
+	return lists.Unique(list)
 }
 
 // checkNoAliasLeadsTo fails if the address is the target of an alias or a forward, whose mail would bounce without it.

@@ -223,8 +223,7 @@ func (l *lister) each(filter state.EntryFilter) error {
 
 // printNumbers prints the entries with these numbers, in ascending order and each once.
 func (l *lister) printNumbers(seqs []uint64) error {
-	slices.Sort(seqs)
-	for _, seq := range slices.Compact(seqs) {
+	for _, seq := range lists.Unique(seqs) {
 		r, err := l.server.Store.Record(l.ctx, seq)
 		if err != nil {
 			return err

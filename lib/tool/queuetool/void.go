@@ -56,8 +56,7 @@ func (v *voidArgs) voidEntry(c *cli.Context, server *local.Server, how queue.Dis
 		names, err = findEntries(c, server, v.Entry)
 	} else if nodes, err = haltedAmong(nodes, selection); err == nil {
 		halting := (&fleet{nodes: nodes}).haltingEntries()
-		slices.Sort(halting)
-		names = lists.Map(slices.Compact(halting), func(seq uint64) entryName { return entryName{seq: seq} })
+		names = lists.Map(lists.Unique(halting), func(seq uint64) entryName { return entryName{seq: seq} })
 	}
 	if err != nil {
 		return err

@@ -181,11 +181,7 @@ func (v *importVerb) show(c *cli.Context, editor *sites.Editor, importer *vhosti
 				advice = append(advice, "to keep all .htaccess rules and symlinks working, add --htaccess own")
 			}
 		}
-		for _, hint := range advice {
-			if !slices.Contains(hints, hint) {
-				hints = append(hints, hint)
-			}
-		}
+		hints = lists.AppendNew(hints, advice...)
 	}
 	if ch != nil {
 		lines = append(lines, desired.ShadowingHosts(c, editor.Root, editor.Web, importer.Existing, ch.Specs)...)
@@ -234,8 +230,7 @@ func showDifferences(c *cli.Context, chosen []*vhostimport.Candidate) error {
 
 // specOf returns the planned site with that domain.
 func specOf(ch *sites.Change, domain string) *site.Spec {
-	n := slices.IndexFunc(ch.Specs, func(s site.Spec) bool { return s.Domain == domain })
-	return &ch.Specs[n]
+	return lists.Find(ch.Specs, func(s site.Spec) bool { return s.Domain == domain })
 }
 
 // importTable returns the table of iwx-site import, with a row for each existing virtual host. Paths are

@@ -99,9 +99,7 @@ func (s Spool) Receive(conn io.ReadWriteCloser, since time.Time, complete func()
 			}
 			complete()
 		case f.Deleted:
-			if err = os.Remove(s.file(maildir.Path(f.Path))); errors.Is(err, fs.ErrNotExist) {
-				err = nil
-			}
+			err = atomicfile.Remove(s.file(maildir.Path(f.Path)))
 		default:
 			err = s.store(f, line, in)
 		}

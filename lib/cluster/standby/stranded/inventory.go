@@ -15,7 +15,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -69,23 +68,13 @@ func (v Inventory) Log() string { return filepath.Join(string(v), "conflicts") }
 
 // Former returns the manager that this server has replaced, nil if there is no inventory.
 func (v Inventory) Former() (*Former, error) {
-	text, err := os.ReadFile(v.formerFile())
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	f := &Former{}
-	if err == nil {
-		err = json.Unmarshal(text, f)
-	}
+	var f *Former
+	err := atomicfile.ReadJSON(v.formerFile(), &f)
 	return f, err
 }
 
 func (v Inventory) setFormer(f *Former) error {
-	text, err := json.Marshal(f)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(v.formerFile(), text, 0o600)
+	return atomicfile.WriteJSON(v.formerFile(), f)
 }
 
 // Keys are hashes of paths, versions of files, and messages.

@@ -23,7 +23,6 @@ import (
 
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
-	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/sockets"
@@ -61,18 +60,11 @@ type Daemon interface {
 // socket of a former daemon: the caller holds the daemon's lock. It calls ready when it can answer.
 func Serve(ctx context.Context, dir string, d Daemon, log *slog.Logger, ready func()) error {
 	path := filepath.Join(dir, socketName)
-	name, release, err := sockets.Name(dir, socketName)
+	l, err := sockets.ListenUnix(dir, socketName)
 	if err != nil {
 		return fmt.Errorf("control socket: %w", err)
 	}
-	defer release()
-	if err := atomicfile.Remove(path); err != nil {
-		return fmt.Errorf("control socket: %w", err)
-	}
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: name, Net: "unix"})
-	if err != nil {
-		return fmt.Errorf("control socket %s: %w", path, err)
-	}
+	defer os.Remove(path)
 	if err := os.Chmod(path, 0o600); err != nil {
 		l.Close()
 		return fmt.Errorf("control socket: %w", err)
@@ -134,12 +126,7 @@ func ask(ctx context.Context, dir, method, path string, body []byte) ([]byte, er
 	ctx, cancel := fault.WithTimeout(ctx, askLimit, "iwx-lb daemon")
 	defer cancel()
 	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		name, release, err := sockets.Name(dir, socketName)
-		if err != nil {
-			return nil, err
-		}
-		defer release()
-		return new(net.Dialer).DialContext(ctx, "unix", name)
+		return sockets.DialUnix(ctx, dir, socketName)
 	}}
 	request, err := http.NewRequestWithContext(ctx, method, "http://iwx-lb"+path, bytes.NewReader(body))
 	if err != nil {

@@ -56,14 +56,11 @@ func appendRecord(paths host.Paths, r *Record) error {
 	if err := os.MkdirAll(paths.Execs, 0o700); err != nil {
 		return err
 	}
-	dir, err := os.Open(paths.Execs)
+	dir, err := flock.Dir(paths.Execs, flock.Lock)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
-	if err := flock.Lock(dir); err != nil {
-		return err
-	}
 	path := filepath.Join(paths.Execs, currentFile)
 	info, missing := os.Stat(path)
 	if missing == nil && info.Size() > maxFile {

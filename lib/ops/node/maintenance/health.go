@@ -13,6 +13,7 @@ import (
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // view is what the manager knows about its cluster at one moment.
@@ -50,10 +51,7 @@ func look(ctx context.Context, s *local.Server) (v *view, err error) {
 }
 
 func (v *view) node(name string) *nodestatus.Row {
-	if i := slices.IndexFunc(v.nodes, func(r nodestatus.Row) bool { return r.Name == name }); i >= 0 {
-		return &v.nodes[i]
-	}
-	return nil
+	return lists.Find(v.nodes, func(r nodestatus.Row) bool { return r.Name == name })
 }
 
 // boot returns a server's boot ID, or "" if it is unknown.

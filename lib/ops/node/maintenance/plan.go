@@ -85,8 +85,7 @@ func Read(paths host.Paths) *Plan {
 }
 
 func (p *Plan) write(paths host.Paths) error {
-	text, _ := json.Marshal(p)
-	return atomicfile.Write(file(paths), text, 0o600)
+	return atomicfile.WriteJSON(file(paths), p)
 }
 
 // Current returns the server whose turn it is, or "" if the plan is nil or has stopped.

@@ -39,14 +39,11 @@ type runner struct {
 // interrupted, the next call continues. The output of this server's package manager goes to log, which must be
 // a file to get the rest of an installation that outlasts the run.
 func Run(ctx context.Context, s *local.Server, open func() (*local.Server, error), log io.Writer) error {
-	lock, err := flock.Open(lockFile(s.Paths))
+	lock, err := flock.File(lockFile(s.Paths), flock.Lock)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	if err := flock.Lock(lock); err != nil {
-		return err
-	}
 	r := &runner{Read(s.Paths), s, open, log}
 	if r.Current() == "" {
 		return nil

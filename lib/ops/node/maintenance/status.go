@@ -2,12 +2,10 @@ package maintenance
 
 import (
 	"context"
-	"encoding/json"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -34,8 +32,7 @@ type findings struct {
 func findingsFile(paths host.Paths) string { return filepath.Join(paths.Run, "packages.json") }
 
 func readFindings(paths host.Paths) (f findings) {
-	text, _ := os.ReadFile(findingsFile(paths))
-	_ = json.Unmarshal(text, &f) // There are none before the first check.
+	_ = atomicfile.ReadJSON(findingsFile(paths), &f) // There are none before the first check.
 	return f
 }
 
@@ -66,8 +63,7 @@ func (w *Watcher) check(ctx context.Context) (err error) {
 		return err
 	}
 	if f := (findings{names(replaced), m.Automatic(ctx, "mariadb-server")}); f != readFindings(w.Paths) {
-		text, _ := json.Marshal(f)
-		if err := atomicfile.Write(findingsFile(w.Paths), text, 0o600); err != nil {
+		if err := atomicfile.WriteJSON(findingsFile(w.Paths), f); err != nil {
 			return err
 		}
 	}
@@ -81,8 +77,7 @@ func names(services []packages.Service) string {
 
 // Report returns a node's part of its status.
 func Report(paths host.Paths) *cluster.RebootStatus {
-	id, _ := os.ReadFile(bootID)
-	s := &cluster.RebootStatus{Boot: strings.TrimSpace(string(id)), Needed: needed(paths.Root), Upgrades: true, Replaced: readFindings(paths).Replaced}
+	s := &cluster.RebootStatus{Boot: host.BootID(), Needed: needed(paths.Root), Upgrades: true, Replaced: readFindings(paths).Replaced}
 	if p := Read(paths); p != nil && p.Successor != "" {
 		s.Promoting, s.Failed = p.Error == "", p.Error
 	}

@@ -20,6 +20,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/packages"
 	"iwx/lib/sys/reserve"
 	"iwx/lib/sys/systemd"
@@ -38,7 +39,7 @@ type program struct {
 func programs() []program {
 	type has = []host.Program
 	runs := func(argv ...string) func(*Installer) error {
-		return func(i *Installer) error { _, err := i.output(argv...); return err }
+		return func(i *Installer) error { _, err := command.Output(i.ctx, argv[0], argv[1:]...); return err }
 	}
 	service := func(unit func(*host.Family) string) func(*Installer) []step {
 		return func(i *Installer) []step { return []step{i.startStep(unit(i.family))} }
@@ -112,11 +113,7 @@ func (i *Installer) steps(names []string) (steps []step, chosen []program, err e
 				steps = append(steps, i.packageStep(i.family.Packages(part), from, p.optional))
 				continue
 			}
-			for _, name := range i.family.Packages(part) {
-				if !slices.Contains(stock, name) {
-					stock = append(stock, name)
-				}
-			}
+			stock = lists.AppendNew(stock, i.family.Packages(part)...)
 		}
 	}
 	if stock != nil {
@@ -294,13 +291,9 @@ func (i *Installer) restartMark(unit string) string {
 
 func (i *Installer) path(name string) string { return filepath.Join("/", i.paths.Root, name) }
 
-func (i *Installer) output(argv ...string) (string, error) {
-	return command.Output(i.ctx, argv[0], argv[1:]...)
-}
-
 // listing returns the output of a program that reads a configuration, or "" if the program is not installed yet.
 func (i *Installer) listing(argv ...string) (string, error) {
-	out, err := i.output(argv...)
+	out, err := command.Output(i.ctx, argv[0], argv[1:]...)
 	if errors.Is(err, exec.ErrNotFound) {
 		return "", nil
 	}
@@ -314,7 +307,7 @@ func (i *Installer) checkPHP() error {
 		return fmt.Errorf("%s is missing", i.family.PHPFiles()[0])
 	}
 	fpm := found[len(found)-1]
-	modules, err := i.output(fpm, "-m")
+	modules, err := command.Output(i.ctx, fpm, "-m")
 	if err == nil && !slices.Contains(strings.Fields(modules), "mysqli") {
 		return fault.Hint(fmt.Errorf("%s does not load the extension mysqli", fpm), "list its settings: %s -i", fpm)
 	}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
@@ -142,7 +143,7 @@ var loopbackOnly = input.Pattern(`(?m)^bind-address\s*=\s*127\.0\.0\.1\s*$`)
 
 // mayUseHostNames reports whether MariaDB may have accounts that skip_name_resolve would lock out.
 func (i *Installer) mayUseHostNames() bool {
-	count, err := i.output("mariadb", "-NBe", "SELECT count(*) FROM mysql.user WHERE user NOT IN ('', 'root', 'mysql', 'mariadb.sys') AND host REGEXP '[a-z]'")
+	count, err := command.Output(i.ctx, "mariadb", "-NBe", "SELECT count(*) FROM mysql.user WHERE user NOT IN ('', 'root', 'mysql', 'mariadb.sys') AND host REGEXP '[a-z]'")
 	if err != nil {
 		return exists(i.path("var/lib/mysql/mysql")) || exists(i.path("var/lib/mariadb/mysql")) // Debian 14 has the latter.
 	}
@@ -151,7 +152,7 @@ func (i *Installer) mayUseHostNames() bool {
 
 // checkMariaDB logs in as root, and checks that other servers can connect.
 func (i *Installer) checkMariaDB() error {
-	port, err := i.output("mariadb", "-NBe", "SELECT @@port")
+	port, err := command.Output(i.ctx, "mariadb", "-NBe", "SELECT @@port")
 	if err != nil {
 		return fault.Hint(err, "root must be able to log in through the socket without a password; see iwx-database(7)")
 	}

@@ -11,6 +11,7 @@ import (
 
 	"iwx/lib/site/webmodule"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
@@ -48,7 +49,7 @@ func (i *Installer) modulesStep(web host.WebServer) step {
 			if err := i.needsRestart(web.Name); err != nil {
 				return err
 			}
-			if _, err := i.output("sh", "-c", webmodule.Enable(web.Name, missing...)); err != nil {
+			if _, err := command.Output(i.ctx, "sh", "-c", webmodule.Enable(web.Name, missing...)); err != nil {
 				return fault.Hint(err, "systemctl status %s", web.Name)
 			}
 			return atomicfile.Remove(i.restartMark(web.Name))

@@ -114,21 +114,14 @@ func update(server *local.Server, change func(Figures)) error {
 	if err := atomicfile.MkdirAll(server.Run, 0o700); err != nil {
 		return err
 	}
-	lock, err := flock.Open(filepath.Join(server.Run, "disk.lock"))
+	lock, err := flock.File(filepath.Join(server.Run, "disk.lock"), flock.Lock)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	if err := flock.Lock(lock); err != nil {
-		return err
-	}
 	f := Read(server)
 	change(f)
-	text, err := json.Marshal(f)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(server.DiskUsage, text, 0o600)
+	return atomicfile.WriteJSON(server.DiskUsage, f)
 }
 
 // measure returns the usage of some users, without the times.

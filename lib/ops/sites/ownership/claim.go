@@ -15,6 +15,7 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/site"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // A view makes the claims of one site, judging by one tree.
@@ -195,9 +196,7 @@ func (v *view) follow(settled *Map, name string) {
 			v.paths.add(target, v.Site.Domain, used)
 		}
 	}
-	if !slices.Contains(v.pending, target) {
-		v.pending = append(v.pending, target)
-	}
+	v.pending = lists.AppendNew(v.pending, target)
 }
 
 // isApplication reports whether a directory looks like the top of an application.

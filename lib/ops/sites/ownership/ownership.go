@@ -19,6 +19,7 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/site"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // The strengths of claims.
@@ -122,8 +123,7 @@ func Find(ctx context.Context, root string, sites []*site.Site, snapshot string)
 		m.findUnassigned(Live(root, sites[0]), top)
 		m.findUnassigned(views[0].Tree, top)
 	}
-	slices.Sort(m.unassigned)
-	m.unassigned = slices.Compact(m.unassigned)
+	m.unassigned = lists.Unique(m.unassigned)
 	return m, nil
 }
 

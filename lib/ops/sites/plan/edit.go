@@ -8,6 +8,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/webconf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Edit validates the flags of iwx-site edit in v, and applies them to s. The caller then adds s to the change
@@ -28,8 +29,7 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	}
 	before := *s
 	s.Aliases = slices.DeleteFunc(slices.Concat(before.Aliases, toAdd), func(name string) bool { return slices.Contains(toRemove, name) })
-	slices.Sort(s.Aliases)
-	s.Aliases = slices.Compact(s.Aliases)
+	s.Aliases = lists.Unique(s.Aliases)
 	if err := p.readNames(s.Names()); err != nil {
 		return err
 	}
@@ -146,7 +146,6 @@ func setClosed(s *site.Site, toAdd, toRemove []string) error {
 		}
 	}
 	s.Closed = slices.DeleteFunc(slices.Concat(s.Closed, toAdd), func(pattern string) bool { return slices.Contains(toRemove, pattern) })
-	slices.Sort(s.Closed)
-	s.Closed = slices.Compact(s.Closed)
+	s.Closed = lists.Unique(s.Closed)
 	return nil
 }

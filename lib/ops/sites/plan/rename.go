@@ -9,6 +9,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Rename plans a new domain for a site. The change adds a site with that domain and everything that the old one has,
@@ -32,8 +33,7 @@ func (p *Plan) Rename(row *state.SiteRow, name string) error {
 			s.Aliases = append(s.Aliases, alias)
 		}
 	}
-	slices.Sort(s.Aliases)
-	s.Aliases = slices.Compact(s.Aliases)
+	s.Aliases = lists.Unique(s.Aliases)
 	if err := p.readNames(s.Names()); err != nil {
 		return err
 	}

@@ -182,10 +182,7 @@ func (o *orders) answer(ctx context.Context, s sight, ch *certorder.Challenge) e
 	file := filepath.Join(o.Root, o.site.Challenges, ch.Token)
 	o.files = append(o.files, file)
 	err := onShare(ctx, func() error {
-		if err := atomicfile.MkdirAll(filepath.Dir(file), 0o755); err != nil {
-			return err
-		}
-		return atomicfile.Write(file, []byte(ch.Text), 0o644)
+		return atomicfile.WriteWithDir(file, []byte(ch.Text), 0o644)
 	})
 	if err != nil {
 		return err

@@ -274,8 +274,7 @@ func (i *Importer) passwordFiles(list []*Candidate) []string {
 			}
 		}
 	}
-	slices.Sort(files)
-	return slices.DeleteFunc(slices.Compact(files), func(file string) bool {
+	return slices.DeleteFunc(lists.Unique(files), func(file string) bool {
 		info, err := os.Stat(file)
 		return err != nil || !info.Mode().IsRegular() || slices.ContainsFunc(list, func(cand *Candidate) bool { return host.Within(file, filepath.Clean(cand.Root)) })
 	})
@@ -283,8 +282,7 @@ func (i *Importer) passwordFiles(list []*Candidate) []string {
 
 // specOf returns the planned site with that domain.
 func specOf(p *plan.Plan, domain string) *site.Spec {
-	n := slices.IndexFunc(p.Change.Specs, func(s site.Spec) bool { return s.Domain == domain })
-	return &p.Change.Specs[n]
+	return lists.Find(p.Change.Specs, func(s site.Spec) bool { return s.Domain == domain })
 }
 
 // change returns the new virtual host of a site for the test web server. A new certificate is not installed

@@ -17,6 +17,7 @@ import (
 	"iwx/lib/site/account"
 	"iwx/lib/site/vhost"
 	"iwx/lib/site/webconf"
+	"iwx/lib/sys/lists"
 )
 
 // model is a small imitation of a document root, with a sample of each kind of file. The old and the new
@@ -75,9 +76,7 @@ func (m *model) addPage(name string, kind pageKind) {
 	if strings.HasSuffix(name, "/") && one.path != "/" {
 		one.path += "/"
 	}
-	if !slices.Contains(m.pages, one) {
-		m.pages = append(m.pages, one)
-	}
+	m.pages = lists.AppendNew(m.pages, one)
 }
 
 // addSettings copies the site's settings files, such as .htaccess, into the model. For each file in the

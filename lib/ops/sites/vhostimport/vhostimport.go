@@ -12,6 +12,7 @@ import (
 	"iwx/lib/site/account"
 	"iwx/lib/site/webconf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Options say what virtual hosts may lose when they become sites, as the flags of iwx-site import have it.
@@ -74,9 +75,7 @@ func (i *Importer) choose(domains []string) error {
 		if n < 0 {
 			return fault.Hint(fault.New(fault.Failed, "%s has no virtual host for %s", i.editor.Web.Name, domain), "to list the virtual hosts: iwx-site import --dry-run")
 		}
-		if !slices.Contains(i.Chosen, i.all[n]) {
-			i.Chosen = append(i.Chosen, i.all[n])
-		}
+		i.Chosen = lists.AppendNew(i.Chosen, i.all[n])
 	}
 	return nil
 }
