@@ -88,7 +88,10 @@ func Unpack(ctx context.Context, file, dir string, o Options) (Stats, error) {
 		return cmp.Or(err, u.at.close())
 	})
 	if err == nil {
-		err = cmp.Or(u.lockDirectories(), hoist(dir))
+		err = u.lockDirectories()
+	}
+	if err == nil {
+		err = hoist(dir)
 	}
 	if err == nil {
 		u.stats.Digest = fmt.Sprintf("%08x%08x", high.Sum32(), low.Sum32())

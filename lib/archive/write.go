@@ -176,7 +176,10 @@ func (t *treeWriter) directory(f *os.File, name string) error {
 			return err
 		}
 		for _, base := range bases {
-			err := cmp.Or(t.ctx.Err(), t.entry(fd, base, name+"/"+base))
+			if err := t.ctx.Err(); err != nil {
+				return err
+			}
+			err := t.entry(fd, base, name+"/"+base)
 			if isGone(err) {
 				t.notes.add("%.300q was removed or replaced during the export", name+"/"+base)
 			} else if err != nil {

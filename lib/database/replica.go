@@ -105,9 +105,11 @@ func (r *Replica) Keep(ctx context.Context, p *Primary, o *KeepOptions) (current
 			return false, err
 		}
 		rec.Attach = nil
-		err = r.save(rec)
+		if err := r.save(rec); err != nil {
+			return false, err
+		}
 	}
-	if err = cmp.Or(err, r.follow(ctx, p)); err != nil {
+	if err := r.follow(ctx, p); err != nil {
 		return false, err
 	}
 	if current, err = r.Check(ctx, p, o.Limit); err != nil {

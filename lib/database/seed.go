@@ -90,7 +90,10 @@ func (r *Replica) seed(ctx context.Context, p *Primary, own variables, rec *reco
 	}
 	o.Notef("copying the manager's databases")
 	rec.Exact, rec.HandedOver, rec.Ahead, rec.Failed, rec.Crash = false, false, false, "", p.Crash
-	if err := cmp.Or(o.Replacing(), r.save(rec)); err != nil {
+	if err := o.Replacing(); err != nil {
+		return err
+	}
+	if err := r.save(rec); err != nil {
 		return err
 	}
 	finish, password, err := r.load(ctx, p, wantDumps, drops)

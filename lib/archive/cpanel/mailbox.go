@@ -55,7 +55,10 @@ func (t *translator) convertMailbox(address string) {
 			case strings.HasPrefix(name, "dovecot.list.index"), !mdbox && stale().MatchString(name):
 				return in.Remove(name)
 			case !mdbox && (parent == "cur" || parent == "new"):
-				return cmp.Or(t.ctx.Err(), t.convertMessage(in, dir, name))
+				if err := t.ctx.Err(); err != nil {
+					return err
+				}
+				return t.convertMessage(in, dir, name)
 			}
 			return nil
 		})

@@ -137,8 +137,11 @@ func (c Corosync) Apply(ctx context.Context, item converge.Item) error {
 // Remove implements converge.Applier.
 func (c Corosync) Remove(ctx context.Context, _ converge.Item) error {
 	text, err := atomicfile.ReadText(c.config())
-	if err != nil || text != "" && !strings.HasPrefix(text, heading) {
-		return cmp.Or(err, atomicfile.Remove(c.key()))
+	if err != nil {
+		return err
+	}
+	if text != "" && !strings.HasPrefix(text, heading) {
+		return atomicfile.Remove(c.key())
 	}
 	if err := c.control(ctx, "stop"); err != nil {
 		return err

@@ -118,7 +118,10 @@ func nest(restored, into string) error {
 	files, err := messagesIn(restored)
 	top, former := filepath.Join(restored, inbox), filepath.Join(restored, "former")
 	info, statErr := os.Stat(top)
-	if err := cmp.Or(err, statErr, os.Rename(top, former)); err != nil {
+	if err := cmp.Or(err, statErr); err != nil {
+		return err
+	}
+	if err := os.Rename(top, former); err != nil {
 		return err
 	}
 	uid, gid := Owner(info)
@@ -140,7 +143,10 @@ func nest(restored, into string) error {
 		err = cmp.Or(err, mkdir(to+"/tmp"), mkdir(to+"/new"), mkdir(to+"/cur"))
 		subscriptions += strings.ReplaceAll(filepath.Base(to)[1:], ".", "\t") + "\n"
 	}
-	return cmp.Or(err, os.RemoveAll(former), atomicfile.WriteAs(filepath.Join(top, "subscriptions"), []byte(subscriptions), 0o600, uid, gid))
+	if err != nil {
+		return err
+	}
+	return cmp.Or(os.RemoveAll(former), atomicfile.WriteAs(filepath.Join(top, "subscriptions"), []byte(subscriptions), 0o600, uid, gid))
 }
 
 // message identifies a message in a mailbox.

@@ -104,7 +104,10 @@ func (r *run) stageMail() (err error) {
 		if err = os.Rename(from, to); errors.Is(err, syscall.EXDEV) {
 			_, err = command.Output(r.ctx, "cp", "--recursive", "--no-dereference", "--preserve=timestamps,links", "--", from, to)
 		}
-		if err = cmp.Or(err, moveFilters(to, home), os.RemoveAll(from)); err != nil {
+		if err == nil {
+			err = cmp.Or(moveFilters(to, home), os.RemoveAll(from))
+		}
+		if err != nil {
 			return fault.Errorf("mailbox %s: %w", e.Name(), err)
 		}
 	}

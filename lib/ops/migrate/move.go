@@ -133,7 +133,10 @@ func readText(buffer *bufio.Reader, in *os.Root, name string, use func(text []by
 		if err == io.EOF {
 			return use(text, first)
 		}
-		if err = cmp.Or(err, use(text, false)); err != nil {
+		if err != nil {
+			return err
+		}
+		if err := use(text, false); err != nil {
 			return err
 		}
 		_, _ = buffer.Discard(appurl.MaxFile - overlap) // these bytes are in the buffer

@@ -54,7 +54,9 @@ func (here *Host) changeNetwork(to netip.AddrPort) (done bool, err error) {
 		return false, err
 	}
 	if here.EnablesUnits() { // the daemons read their own address only once
-		err = cmp.Or(systemd.Do(ctx, "try-restart", local.DaemonUnit, local.BalanceUnit), here.AwaitAPI(to))
+		if err = systemd.Do(ctx, "try-restart", local.DaemonUnit, local.BalanceUnit); err == nil {
+			err = here.AwaitAPI(to)
+		}
 	}
 	here.Notef("the quorum IP is now %s, and this server's cluster address is %s", to, own)
 	if name, _ := here.Config.Database.Endpoint(); name == former.String() {

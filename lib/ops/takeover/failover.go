@@ -90,7 +90,10 @@ func (p *promotion) announce() error {
 // fence makes sure that the old manager is off. It runs standby.fence, or asks the administrator if there is none.
 func (p *promotion) fence() error {
 	fence, err := p.findFence()
-	if err = cmp.Or(err, p.announce()); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := p.announce(); err != nil {
 		return err
 	}
 	if fence.Off == "" {

@@ -98,7 +98,10 @@ func (c *Cache) Run(ctx context.Context, ready func()) (err error) {
 	context.AfterFunc(running, func() { _, _ = c.leave(), listener.Close() }) // at once, even during a load
 
 	err = errors.Join(os.Chmod(c.CacheControl(), 0o600), atomicfile.MkdirAll(c.CacheLinks(), 0o711), atomicfile.MkdirAll(c.slotDir(), 0o711))
-	if err = cmp.Or(err, c.load(running, c.Domains())); err == nil {
+	if err == nil {
+		err = c.load(running, c.Domains())
+	}
+	if err == nil {
 		ready()
 		go func() { stop(panics.Catch(func() error { return c.watch(running) })) }()
 	}
@@ -391,7 +394,10 @@ func (c *Cache) start(ctx context.Context, uid uint32) error {
 	as := &syscall.Credential{Uid: uid, Gid: uint32(gid)}
 	work := filepath.Join(c.PageCacheWork, "varnish") // The compiled configuration cannot be loaded from /run.
 	for _, dir := range []string{filepath.Dir(c.CacheSocket()), work} {
-		if err := cmp.Or(os.RemoveAll(dir), atomicfile.MkdirAll(filepath.Dir(dir), 0o711), os.Mkdir(dir, 0o700), os.Chown(dir, int(uid), gid)); err != nil {
+		if err := cmp.Or(os.RemoveAll(dir), atomicfile.MkdirAll(filepath.Dir(dir), 0o711), os.Mkdir(dir, 0o700)); err != nil {
+			return err
+		}
+		if err := os.Chown(dir, int(uid), gid); err != nil {
 			return err
 		}
 	}

@@ -206,7 +206,10 @@ func (r *runner) drain(ctx context.Context, v *view, name string) error {
 	}
 	drain := client.Drain{Node: name}
 	v.Operator = func() string { return lb.RebootDrainer }
-	if err := cmp.Or(r.step("draining"), drain.Begin(ctx, v.Balancing)); err != nil || v.services == nil {
+	if err := r.step("draining"); err != nil {
+		return err
+	}
+	if err := drain.Begin(ctx, v.Balancing); err != nil || v.services == nil {
 		return err
 	}
 	if err := v.AwaitEngine(ctx); err != nil {

@@ -67,7 +67,10 @@ func (r *runner) upgradeIwx(ctx context.Context) error {
 		r.First = r.First[1:]
 		if program, _ := os.Readlink("/proc/self/exe"); strings.HasSuffix(program, " (deleted)") {
 			// The new version continues the run, since this one may not be able to read its state.
-			if err := cmp.Or(r.write(r.Paths), systemd.Do(ctx, "restart --no-block", unit)); err != nil {
+			if err := r.write(r.Paths); err != nil {
+				return err
+			}
+			if err := systemd.Do(ctx, "restart --no-block", unit); err != nil {
 				return err
 			}
 			return cmp.Or(wait.Sleep(ctx, r.Timeout), fault.New(fault.Failed, "%s did not restart", unit))

@@ -44,7 +44,13 @@ func (p *Plan) Rename(row *state.SiteRow, name string) error {
 		return fault.Hint(fault.New(fault.Failed, "site %s already exists", domain), "iwx-site show %s", domain)
 	}
 	added := slices.DeleteFunc(s.Names(), func(name string) bool { return slices.Contains(row.Names(), name) })
-	if err := cmp.Or(p.checkFree(&s, &row.Site, s.User), p.checkUnserved(added), p.renameCertificate(&s), p.renameZone(s.User, row.Domain, domain)); err != nil {
+	if err := cmp.Or(p.checkFree(&s, &row.Site, s.User), p.checkUnserved(added)); err != nil {
+		return err
+	}
+	if err := p.renameCertificate(&s); err != nil {
+		return err
+	}
+	if err := p.renameZone(s.User, row.Domain, domain); err != nil {
 		return err
 	}
 
