@@ -29,8 +29,9 @@
 // # The layers
 //
 // sys and cli are the machine and the command line. queue, converge, lb, site, dns and mail have the rules and drivers;
-// cluster and alert what servers say to each other; state the only SQL. ops has the operations on a whole cluster, queued
-// the daemon, and tool only flags and printing. Each imports only what comes before it; CONTRIBUTING.md has the map.
+// cluster and alert what servers say to each other; state the cluster's data in SQLite, and database the customers'
+// in MariaDB. ops has the operations on a whole cluster, queued the daemon, and tool only flags and printing. Each imports
+// only what comes before it; CONTRIBUTING.md has the map.
 //
 // # The queue
 //

@@ -185,9 +185,9 @@ func (n *Node) Diverged() bool {
 // restored: its state is that of the backup.
 func (n *Node) NotConnected() bool { return n.MaybeLostFrom > 0 && !n.Diverged() }
 
-// MayGiveUp reports whether iwx-queue accept can give up records of the node: it has sent
-// records that this manager lost, or it may have some and is unreachable.
-func (n *Node) MayGiveUp() bool {
+// MayHoldLostRecords reports whether the node has sent records that this manager lost, or is unreachable and may
+// have some. iwx-queue accept gives those records up.
+func (n *Node) MayHoldLostRecords() bool {
 	if n.Diverged() && n.Tail.First > 0 && !n.Tail.Accepted {
 		return true
 	}

@@ -329,7 +329,7 @@ func (w *world) accept() {
 	w.ok(err)
 	var ids []string
 	for i := range nodes {
-		if n := &nodes[i]; n.MayGiveUp() {
+		if n := &nodes[i]; n.MayHoldLostRecords() {
 			ids = append(ids, n.ID)
 		}
 	}

@@ -55,7 +55,8 @@ func (s *Server) grant(privileges, name, user string) (statements []string) {
 }
 
 // Create creates the database of a site, and its user unless that exists, and writes the login into the site's
-// home. The database must not exist: call CheckFree first, unless it was lost. stay is as with PutLogin.
+// home. The database must not exist: call CheckFree first, unless it was lost. It leaves login files
+// that the user has written alone, and returns their paths.
 func (s *Server) Create(ctx context.Context, of *site.Database) (stay []string, err error) {
 	statements := append([]string{"CREATE DATABASE " + quoteName(of.Name) + " CHARACTER SET utf8mb4"}, s.letIn(of)...)
 	if _, err := s.query(ctx, statements...); err != nil {

@@ -164,8 +164,8 @@ func MailDomain(d mail.HostedDomain) dns.MailDomain {
 	return dns.MailDomain{Name: d.Name, SendOnly: d.SendOnly, Selector: mail.Selector, DKIM: record}
 }
 
-// Served returns a zone as BIND gets it. text is the result of dns.Render.
-func Served(z *dns.Zone, text func(serial uint32) string) bind.Zone {
+// BINDZone returns a zone as BIND gets it. text is the result of dns.Render.
+func BINDZone(z *dns.Zone, text func(serial uint32) string) bind.Zone {
 	served := bind.Zone{Name: z.Name, Text: text, Shift: z.Shift}
 	if z.Key != nil {
 		served.Signer = &bind.Signer{DNSKEY: z.Key.DNSKEY(), Tag: z.Key.Tag(), Private: z.Key.Private, Week: z.Week}
@@ -316,7 +316,7 @@ func (c *Cluster) primary(ctx context.Context, s *local.Server, unchanged func(*
 		if err != nil {
 			p.Refused[zones[i].Name] = fault.Message(err)
 		}
-		p.Zones = append(p.Zones, Served(&zones[i], text))
+		p.Zones = append(p.Zones, BINDZone(&zones[i], text))
 	}
 	return p, nil
 }

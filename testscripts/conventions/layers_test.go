@@ -45,7 +45,7 @@ func layers() [][]string {
 		{"lib/alert"},
 		// what belongs to an account
 		{"lib/inventory"},
-		// the only SQL
+		// the cluster's data, in SQLite
 		{"lib/state"},
 		// the server that a tool runs on
 		{"lib/local", "lib/local/teardown", "lib/local/held"},

@@ -18,7 +18,7 @@ import (
 	"iwx/lib/sys/lists"
 )
 
-// A vhost has what else cPanel knows of a site.
+// A vhost holds the details of a cPanel site that the translation needs, but that an archive.Site has no fields for.
 type vhost struct {
 	name    string   // of its files in userdata and apache_tls; for an addon domain, the internal subdomain
 	domains []string // main, addon and parked ones, which can have mail without any address

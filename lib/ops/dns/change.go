@@ -93,7 +93,7 @@ func Save(c context.Context, z *Zones, zone *dns.Zone, former func(serial uint32
 	}
 	var onlyZone *bind.Zone
 	if zone == z.Find(zone.Name) { // only its records have changed
-		onlyZone = new(desired.Served(zone, text))
+		onlyZone = new(desired.BINDZone(zone, text))
 	}
 	err = Commit(c, z, zone.Name, onlyZone, func(ctx context.Context) error { return z.Store.PutZone(ctx, zone) })
 	for _, warning := range warnings {

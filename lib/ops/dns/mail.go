@@ -83,7 +83,7 @@ func (m *MailChange) Finish(ctx context.Context) error {
 	}
 	text, err := dns.Render(zone, z.Defaults)
 	if err == nil && reflect.DeepEqual(own, zone.Sets) {
-		err = Commit(ctx, z, zone.Name, new(desired.Served(zone, text)), func(context.Context) error { return nil })
+		err = Commit(ctx, z, zone.Name, new(desired.BINDZone(zone, text)), func(context.Context) error { return nil })
 	} else if err == nil {
 		err = Save(ctx, z, zone, nil)
 	}

@@ -246,7 +246,7 @@ func (v *acceptVerb) choose(c *cli.Context, server *local.Server) ([]cluster.Nod
 	for i := range nodes {
 		n := &nodes[i]
 		switch {
-		case n.MayGiveUp():
+		case n.MayHoldLostRecords():
 			chosen = append(chosen, *n)
 		case n.Diverged() && n.Tail.Accepted:
 			c.Notef("%s is already dropping its entries", n.Name)

@@ -55,7 +55,7 @@ func Unchanged(ctx context.Context, editor *sites.Editor, w await.Flags, domains
 		answers, err := sitecheck.Ask(ctx, server, servers, min(max(limit-took(), time.Second), reportLimit))
 		var pending []string
 		for _, a := range answers {
-			if why := a.Lacks(asked, a.Node != nil && await.VoidOf(voids, a.Node.ID) != nil); why != "" {
+			if why := a.WhyOutdated(asked, a.Node != nil && await.VoidOf(voids, a.Node.ID) != nil); why != "" {
 				return false, fault.Hint(fault.New(fault.Unhealthy, "%s is not up to date: %s", a.Server, why), "iwx-site sync %s --wait", a.Server)
 			}
 			if a.Report != nil && a.Report.Reloading {

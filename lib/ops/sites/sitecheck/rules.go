@@ -62,8 +62,8 @@ func IgnoresRewrites(spec *site.Spec, settings map[string]string) bool {
 	return false
 }
 
-// OfferOwn returns the command that makes all rules of a site work.
-func OfferOwn(domain string) string { return "iwx-site edit " + domain + " --htaccess own" }
+// HtaccessHint returns the command that makes all rules of a site work.
+func HtaccessHint(domain string) string { return "iwx-site edit " + domain + " --htaccess own" }
 
 // NotClosed describes the ignored rules of a site in a sentence. The hint has the command that enforces the
 // first rule that --close accepts, and the one that enforces all.
@@ -77,7 +77,7 @@ func NotClosed(domain string, rules []webconf.Rule) (what, hint string) {
 			break
 		}
 	}
-	return "the web server ignores rules that protect the site's files: " + human.JoinAtMost(names, most), hint + "; or, for all rules: " + OfferOwn(domain)
+	return "the web server ignores rules that protect the site's files: " + human.JoinAtMost(names, most), hint + "; or, for all rules: " + HtaccessHint(domain)
 }
 
 // checkRules returns a warning for each site whose .htaccess closes paths that the web server serves
@@ -128,7 +128,7 @@ func checkRules(ctx context.Context, server *local.Server, domain string) (list 
 	}
 	if rewriting != nil {
 		list = append(list, condition.Condition{
-			Kind: condition.KindSites, State: "ok", Advice: true, Hint: "to apply them: " + OfferOwn(rewriting[0]),
+			Kind: condition.KindSites, State: "ok", Advice: true, Hint: "to apply them: " + HtaccessHint(rewriting[0]),
 			Detail: "the web server ignores the rewrite rules in .htaccess of " + human.JoinAtMost(rewriting, 5),
 		})
 	}

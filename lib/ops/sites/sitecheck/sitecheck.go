@@ -59,9 +59,9 @@ func (a *Answer) Conditions(onManager bool) []condition.Condition {
 	return list
 }
 
-// Lacks says why the server does not have these sites as the manager has stored them, or returns "". skipped is true if
+// WhyOutdated says why the server does not have these sites as the manager has stored them, or returns "". skipped is true if
 // it has passed over an entry about them; only a report that matches the manager's then shows that it was repaired.
-func (a *Answer) Lacks(domains map[string]bool, skipped bool) string {
+func (a *Answer) WhyOutdated(domains map[string]bool, skipped bool) string {
 	switch r := a.Report; {
 	case skipped && (a.ServerCondition != nil || r.Error != ""):
 		return "it has not run the last change"
