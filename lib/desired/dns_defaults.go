@@ -1,0 +1,126 @@
+package desired
+
+import (
+	"context"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"iwx/lib/cluster"
+	"iwx/lib/dns"
+	"iwx/lib/lb"
+	"iwx/lib/local"
+	"iwx/lib/mail/mailserver"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
+)
+
+// templateFile returns the path of the administrator's template of zones.
+func templateFile(s *local.Server) string { return filepath.Join(s.Templates, "default.zone") }
+
+// zoneTemplate returns the administrator's template of zones, "" for none.
+func zoneTemplate(s *local.Server) (string, error) {
+	text, err := atomicfile.ReadText(templateFile(s))
+	return string(input.Text([]byte(text))), err
+}
+
+// ZoneDefaults returns the template of the zones, and the values for it that come from this
+// cluster.
+func (c *Cluster) ZoneDefaults(ctx context.Context, s *local.Server) (*dns.Defaults, error) {
+	template, err := zoneTemplate(s)
+	in := c.zoneDefaults(template)
+	if err == nil && c.Mail.Revision != "" {
+		err = c.AddSenders(ctx, s, in)
+	}
+	return in, err
+}
+
+// AddSenders sets the SPF mechanisms, which ZoneDefaults leaves out while the cluster has no mail domain.
+func (c *Cluster) AddSenders(ctx context.Context, s *local.Server, in *dns.Defaults) error {
+	sources := in.Managers.Present // The standby sends after a takeover. A broken Postfix must not hold up the zones.
+	if outgoing, err := mailserver.FindOutgoing(ctx, s.Root); err == nil {
+		sources = append(outgoing.Public(c.Config.Cluster), sources[1:]...)
+	}
+	in.Senders = nil
+	for i, addr := range sources {
+		if host.IsPublic(addr) && !slices.Contains(sources[:i], addr) {
+			in.Senders = append(in.Senders, dns.SPFTerm(addr))
+		}
+	}
+	relay, err := s.Store.SmartHost(ctx)
+	if relay != nil {
+		in.Relay = relay.SPFTerms()
+	}
+	return err
+}
+
+// zoneDefaults returns the template with the values for it: the cluster's servers, and the addresses of web
+// and mail.
+func (c *Cluster) zoneDefaults(template string) *dns.Defaults {
+	in := &dns.Defaults{
+		Template:    template,
+		Nameservers: c.Config.DNS.Names(), Hostmaster: c.Config.DNS.Hostmaster,
+		Servers: c.Servers(), Web: c.Public(c.reachedAt("http", "https")...), Mail: c.Public(c.MailAddresses()...),
+	}
+	if own := c.ownAddress(); c.restrictsMail() && c.MailAddresses()[0] == own && c.Config.Cluster.Public(own) == nil {
+		in.Mail = []netip.Addr{own}
+	}
+	for i := range in.Servers {
+		in.Servers[i].Addrs = c.Public(in.Servers[i].Addrs...)
+	}
+	c.addFormerManagers(in)
+	in.Backups = lists.Filter(in.Servers, func(server dns.Host) bool {
+		return len(server.Addrs) > 0 && slices.ContainsFunc(c.Config.Mail.BackupMX, func(name string) bool { return strings.EqualFold(name, server.Name) })
+	})
+	return in
+}
+
+// Servers returns the manager and then the nodes, each with its cluster address.
+func (c *Cluster) Servers() []dns.Host {
+	list := []dns.Host{{Name: c.Identity.Name, Addrs: []netip.Addr{c.ownAddress()}}}
+	for i := range c.Members {
+		if n := &c.Members[i]; n.Membership == cluster.Member && n.Address.IsValid() {
+			list = append(list, dns.Host{Name: n.Name, Addrs: []netip.Addr{n.Address}})
+		}
+	}
+	return list
+}
+
+// ownAddress returns the manager's own address, or the quorum IP in a cluster that an earlier version set
+// up.
+func (c *Cluster) ownAddress() netip.Addr {
+	if c.Identity.Address.IsValid() {
+		return c.Identity.Address
+	}
+	return c.Identity.Manager.Addr()
+}
+
+// reachedAt returns the addresses at which clients reach the services: their virtual IPs, else all
+// virtual IPs, else the manager.
+func (c *Cluster) reachedAt(services ...string) (list []netip.Addr) {
+	for i := range c.Balancing.Policies {
+		if p := &c.Balancing.Policies[i]; slices.Contains(services, p.Service) {
+			list = append(list, p.VIP)
+		}
+	}
+	if list == nil {
+		list = c.Balancing.Addrs()
+	}
+	if list == nil {
+		list = append(list, c.ownAddress())
+	}
+	slices.SortFunc(list, netip.Addr.Compare)
+	return slices.Compact(list)
+}
+
+// MailAddresses returns where mail arrives, after any NAT. Without lb.share_ports, the mail servers leave the virtual
+// IPs to HAProxy, so nothing listens there unless it balances SMTP.
+func (c *Cluster) MailAddresses() []netip.Addr {
+	if c.restrictsMail() && !c.hasPolicy(func(p *lb.Policy) bool { return p.Service == "smtp" }) {
+		return []netip.Addr{c.ownAddress()}
+	}
+	return c.reachedAt("smtp")
+}
