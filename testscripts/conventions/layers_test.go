@@ -94,7 +94,7 @@ func drivers() map[string]string {
 		"github.com/miekg/dns":                     "lib/dns/bind lib/dns/lookup lib/dns",
 		"github.com/go-acme/lego":                  "lib/site/acme",
 		"github.com/adhocore/gronx":                "lib/site/crontab",
-		"github.com/emersion/go-imap":              "lib/mail/mailimport",
+		"github.com/emersion/go-imap":              "lib/mail/mailimport lib/ops/mail/mailcheck",
 		"blitiri.com.ar/go/spf":                    "lib/ops/mail/mailcheck",
 		"go.yaml.in/yaml":                          "lib/archive/cpanel",
 		"github.com/gomodule/redigo":               "lib/site/phpfpm/sessions",

@@ -11,13 +11,15 @@ import (
 	"net"
 	"net/netip"
 	"net/smtp"
-	"net/textproto"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/emersion/go-imap/v2"
+	"github.com/emersion/go-imap/v2/imapclient"
 
 	"iwx/lib/condition"
 	"iwx/lib/desired"
@@ -170,10 +172,13 @@ func (t *trip) until(ctx context.Context, attempt func() error) (last error) {
 	return nil
 }
 
+// connectionLimit is the time limit for connecting to a server, and then again for the whole dialogue.
+const connectionLimit = 10 * time.Second
+
 // dial connects to a port of a server, with implicit TLS if secure is true. It accepts any certificate, and
-// saves in t.untrusted why a mail program would not. The connection has a deadline of 10 s.
+// saves in t.untrusted why a mail program would not.
 func (t *trip) dial(ctx context.Context, addr netip.Addr, port uint16, secure bool) (net.Conn, error) {
-	limited, cancel := context.WithTimeout(ctx, 10*time.Second)
+	limited, cancel := context.WithTimeout(ctx, connectionLimit)
 	defer cancel()
 	at := netip.AddrPortFrom(addr, port).String()
 	conn, err := (&net.Dialer{}).DialContext(limited, "tcp", at)
@@ -187,7 +192,7 @@ func (t *trip) dial(ctx context.Context, addr netip.Addr, port uint16, secure bo
 	if err != nil {
 		return nil, err
 	}
-	return conn, conn.SetDeadline(t.now().Add(10 * time.Second))
+	return conn, conn.SetDeadline(t.now().Add(connectionLimit))
 }
 
 // verify is tls.Config.VerifyConnection. It accepts any certificate, and keeps the fault of one that mail programs
@@ -253,33 +258,27 @@ func (t *trip) find(ctx context.Context, server netip.Addr, sent map[string]stri
 	if err != nil {
 		return err
 	}
-	defer conn.Close()
-	imap := textproto.NewConn(conn)
-	if _, err := imap.ReadLine(); err != nil {
+	client := imapclient.New(conn, nil)
+	defer client.Close()
+	defer time.AfterFunc(connectionLimit, func() { conn.Close() }).Stop() // The client replaces the deadline.
+	if err := client.Login(t.name, t.password).Wait(); err != nil {
 		return err
 	}
-	headers := ""
-	for _, request := range []string{"LOGIN " + t.name + " " + t.password, "SELECT Junk", "FETCH 1:* BODY.PEEK[HEADER.FIELDS (MESSAGE-ID)]", "SELECT INBOX", "FETCH 1:* BODY.PEEK[HEADER.FIELDS (MESSAGE-ID)]"} {
-		if err := imap.PrintfLine("a %s", request); err != nil {
+	arrived := map[string]bool{}
+	for _, folder := range []string{"Junk", "INBOX"} {
+		var messages []*imapclient.FetchMessageBuffer
+		if _, err = client.Select(folder, nil).Wait(); err == nil {
+			messages, err = client.Fetch(imap.UIDSet{{Start: 1}}, &imap.FetchOptions{Envelope: true}).Collect()
+		}
+		if _, refused := errors.AsType[*imap.Error](err); err != nil && !refused { // Junk may not exist.
 			return err
 		}
-		for {
-			// Collect the lines up to the one with the tag "a". Only a failure of LOGIN is an error.
-			answer, err := imap.ReadLine()
-			if err != nil {
-				return err
-			}
-			if rest, last := strings.CutPrefix(answer, "a "); !last {
-				headers += answer + "\n"
-			} else if command, _, _ := strings.Cut(request, " "); command == "LOGIN" && !strings.HasPrefix(rest, "OK") {
-				return fault.Errorf("%s", rest)
-			} else {
-				break // an empty mailbox has nothing to fetch
-			}
+		for _, m := range messages {
+			arrived[cmp.Or(m.Envelope, &imap.Envelope{}).MessageID] = true
 		}
 	}
 	for id, from := range sent {
-		if !strings.Contains(headers, id) {
+		if !arrived[id] {
 			return fault.Errorf("a message accepted by %s has not arrived", from)
 		}
 	}
