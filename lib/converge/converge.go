@@ -59,6 +59,17 @@ func (i Item) Decode(spec any) error {
 	return nil
 }
 
+// SpecOf decodes the first valid item of a kind. It returns the zero value if there is none.
+func SpecOf[T any](items []Item, kind string) (none T) {
+	for _, item := range items {
+		var spec T
+		if item.Kind == kind && item.Decode(&spec) == nil {
+			return spec
+		}
+	}
+	return none
+}
+
 // same reports whether both are the same item, maybe with another spec.
 func (i Item) same(other Item) bool { return i.Kind == other.Kind && i.Name == other.Name }
 

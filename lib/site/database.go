@@ -198,11 +198,8 @@ func AllDatabases(sites []*Site) (list []*Database) {
 }
 
 // DatabaseNames returns the names of the site's own database and of its user's Databases.
-func (s *Site) DatabaseNames() (names []string) {
-	for _, of := range s.EachDatabase() {
-		names = append(names, of.Name)
-	}
-	return names
+func (s *Site) DatabaseNames() []string {
+	return lists.Map(s.EachDatabase(), func(of *Database) string { return of.Name })
 }
 
 // DatabaseUser returns the database user with this name, or nil.

@@ -54,14 +54,7 @@ type Spec struct {
 }
 
 // Of returns the spec in the items of a profile, the zero Spec if there is none.
-func Of(items []converge.Item) (spec Spec) {
-	for _, item := range items {
-		if item.Kind == Kind && item.Decode(&spec) == nil {
-			return spec
-		}
-	}
-	return Spec{}
-}
+func Of(items []converge.Item) Spec { return converge.SpecOf[Spec](items, Kind) }
 
 // Armed reports whether there is a ring.
 func (s *Spec) Armed() bool { return len(s.Servers) == int(Witness) }

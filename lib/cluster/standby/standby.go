@@ -44,14 +44,7 @@ type Spec struct {
 func (s Spec) Item() (converge.Item, error) { return converge.Make(Kind, "mirror", s) }
 
 // Of returns the spec in the items of a profile, nil if the server is not the standby.
-func Of(items []converge.Item) *Spec {
-	for _, item := range items {
-		if spec := (&Spec{}); item.Kind == Kind && item.Decode(spec) == nil {
-			return spec
-		}
-	}
-	return nil
-}
+func Of(items []converge.Item) *Spec { return converge.SpecOf[*Spec](items, Kind) }
 
 // Key is the standby's key: the name of its file, which holds an age identity.
 type Key string

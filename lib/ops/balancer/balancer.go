@@ -48,7 +48,6 @@ func retryWaits() wait.Backoff { return wait.Backoff{First: pollEvery, Max: 20 *
 // balancer is the daemon.
 type balancer struct {
 	*local.Server
-	ctx        context.Context
 	log        *slog.Logger
 	level      *slog.LevelVar
 	lock       io.Closer
@@ -173,7 +172,7 @@ func CheckStopped(ctx context.Context, s *local.Server, except ...uint16) error 
 // begin creates the daemon with its logger, checker and reconciler, and takes the lock that keeps a second
 // daemon from starting. The caller has to call end.
 func begin(ctx context.Context, s *local.Server, log *slog.Logger, level *slog.LevelVar) (*balancer, error) {
-	b := &balancer{Server: s, ctx: ctx, level: level, dirty: wait.NewSignal(), pulses: map[string]timedPulse{}}
+	b := &balancer{Server: s, level: level, dirty: wait.NewSignal(), pulses: map[string]timedPulse{}}
 	b.panics = panics.NewCounter(s.Panics, "iwx-lb", s.Now) // the name of the unit
 	b.log = b.panics.Logger(log)
 	b.watchdog = daemon.NewWatchdog(b.log, s.Now)

@@ -23,6 +23,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -246,11 +247,7 @@ func (a *applier) lockOut(ctx context.Context, specs, sites []site.Spec) error {
 
 // specsOf returns the specs of a server's sites.
 func specsOf(here []state.SiteHere) []site.Spec {
-	specs := make([]site.Spec, len(here))
-	for i := range here {
-		specs[i] = here[i].Spec
-	}
-	return specs
+	return lists.Map(here, func(s state.SiteHere) site.Spec { return s.Spec })
 }
 
 // domainsOf returns the domains of specs.

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/site/job"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -112,10 +113,7 @@ func (m *Monitor) Check(ctx context.Context, log *slog.Logger) (err error) {
 
 // checkDisks returns a directory on a read-only disk and one on a full disk, among the state, the databases and dirs.
 func checkDisks(s *local.Server, dirs []string) (readOnly, full string) {
-	var all []string
-	for _, dir := range dirs {
-		all = append(all, filepath.Join("/", s.Root, dir))
-	}
+	all := lists.Map(dirs, func(dir string) string { return filepath.Join("/", s.Root, dir) })
 	for _, dir := range append(all, database.ReplicaOf(s).Directory(), s.Lib) {
 		if disk, err := host.FilesystemOf(dir); dir == "" || err == nil && !disk.Local {
 			continue

@@ -108,7 +108,7 @@ func Count(ctx context.Context, root, path string, now time.Time) (*Counts, erro
 		c.Since = [2]int64{c.Since[1], now.UnixMilli()}
 	}
 	c.forgetOld()
-	if err := c.save(path); err != nil {
+	if err := atomicfile.WriteJSON(path, c); err != nil {
 		return nil, err
 	}
 	return c, failed
@@ -128,10 +128,6 @@ func (c *Counts) forgetOld() {
 // SaveSent notes in the file at path that the manager has these counts, all that Unsent(to) has returned.
 func (c *Counts) SaveSent(path string, to uint64) error {
 	c.Sent = Sent{Run: c.Run, To: to}
-	return c.save(path)
-}
-
-func (c *Counts) save(path string) error {
 	return atomicfile.WriteJSON(path, c)
 }
 

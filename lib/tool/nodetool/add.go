@@ -16,6 +16,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // Limits of a token's life. Until it is used, it is a secret in the scrollback of a terminal.
@@ -202,10 +203,5 @@ func openToken(c *cli.Context, server *local.Server, name string) (*cluster.Toke
 	if err != nil {
 		return nil, err
 	}
-	for i := range tokens {
-		if tokens[i].Name == name && tokens[i].State(c.Now()) == cluster.TokenOpen {
-			return &tokens[i], nil
-		}
-	}
-	return nil, nil
+	return lists.Find(tokens, func(t cluster.Token) bool { return t.Name == name && t.State(c.Now()) == cluster.TokenOpen }), nil
 }

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -18,6 +17,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/packages"
 	"iwx/lib/sys/wait"
 )
@@ -127,11 +127,7 @@ func (r *result) installRest(ctx context.Context, m packages.Manager, o order) e
 	if err := packages.Restart(ctx, replaced); err != nil {
 		return err
 	}
-	var restarted []string
-	for _, s := range replaced {
-		restarted = append(restarted, s.Name())
-	}
-	r.Done = append(r.Done, "restarted "+strings.Join(restarted, ", "))
+	r.Done = append(r.Done, "restarted "+lists.Join(replaced, ", ", packages.Service.Name))
 	replaced, err = m.Replaced(ctx)
 	r.Reboot = replaced != nil
 	return err

@@ -18,6 +18,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // Feature is something that a cluster can offer.
@@ -37,12 +38,7 @@ func All() []Feature {
 }
 
 // Names returns the names of all features.
-func Names() (names []string) {
-	for _, f := range All() {
-		names = append(names, f.Name)
-	}
-	return names
-}
+func Names() []string { return lists.Map(All(), func(f Feature) string { return f.Name }) }
 
 // choose returns the named items of all, in its order and once each. what is their kind, for the error.
 func choose(what string, all, names []string) ([]string, error) {

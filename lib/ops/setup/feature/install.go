@@ -71,12 +71,7 @@ func programs() []program {
 }
 
 // Programs returns the names of the programs that Installer can set up.
-func Programs() (names []string) {
-	for _, p := range programs() {
-		names = append(names, p.name)
-	}
-	return names
-}
+func Programs() []string { return lists.Map(programs(), func(p program) string { return p.name }) }
 
 // Installer installs programs on this server, and sets them up.
 type Installer struct {

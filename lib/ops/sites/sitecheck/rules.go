@@ -30,12 +30,7 @@ func Ignored(spec *site.Spec, settings map[string]string) (list []webconf.Rule) 
 	if !sharesServer(spec) {
 		return nil
 	}
-	for _, r := range webconf.Rules(settings) {
-		if !r.InForce(spec.VHost) {
-			list = append(list, r)
-		}
-	}
-	return list
+	return lists.Filter(webconf.Rules(settings), func(r webconf.Rule) bool { return !r.InForce(spec.VHost) })
 }
 
 // sharesServer reports whether the shared web server reads the files of a site.
