@@ -126,7 +126,9 @@ func (a *Agent) carryOut(ctx context.Context) error {
 	if a.order.Account != "" {
 		a.account = &legoacme.ExtendedAccount{Location: a.order.Account}
 	}
-	if a.core, err = api.New(lego.NewConfig(a).HTTPClient, a.UserAgent, a.order.Directory, a.order.Account, a.key); err != nil {
+	client := lego.NewConfig(a).HTTPClient
+	client.Transport = impatientTransport{client.Transport, a.Now}
+	if a.core, err = api.New(client, a.UserAgent, a.order.Directory, a.order.Account, a.key); err != nil {
 		return fmt.Errorf("the certificate authority is not responding: %v", err)
 	}
 	certifier := certificate.NewCertifier(a.core, a, certificate.CertifierOptions{})

@@ -1,10 +1,12 @@
 package acme
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
+	"encoding/base64"
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
@@ -14,6 +16,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,7 +26,8 @@ import (
 	"iwx/lib/site/certorder"
 )
 
-// refusing runs an authority that answers new orders with a status, a problem and a Retry-After.
+// refusing runs an authority that answers new orders with a status, a problem and a Retry-After. It refuses all
+// external account bindings.
 func refusing(t *testing.T, status int, problem, retry string) string {
 	t.Helper()
 	mux := http.NewServeMux()
@@ -34,13 +38,23 @@ func refusing(t *testing.T, status int, problem, retry string) string {
 	})
 	nonce := func(w http.ResponseWriter) { w.Header().Set("Replay-Nonce", rand.Text()) }
 	mux.HandleFunc("/nonce", func(w http.ResponseWriter, _ *http.Request) { nonce(w) })
-	mux.HandleFunc("/account", func(w http.ResponseWriter, _ *http.Request) {
+	mux.HandleFunc("/account", func(w http.ResponseWriter, r *http.Request) {
 		nonce(w)
+		var signed struct{ Payload string }
+		_ = json.NewDecoder(r.Body).Decode(&signed)
+		if payload, _ := base64.RawURLEncoding.DecodeString(signed.Payload); strings.Contains(string(payload), "externalAccountBinding") {
+			http.Error(w, `{"type": "urn:ietf:params:acme:error:unauthorized", "detail": "unknown key ID"}`, http.StatusForbidden)
+			return
+		}
 		w.Header().Set("Location", server.URL+"/account/1")
 		w.WriteHeader(http.StatusCreated)
 		fmt.Fprint(w, `{"status": "valid"}`)
 	})
+	var orders atomic.Int32
 	mux.HandleFunc("/order", func(w http.ResponseWriter, _ *http.Request) {
+		if orders.Add(1) == 2 {
+			t.Errorf("the order was repeated after status %d", status)
+		}
 		nonce(w)
 		w.Header().Set("Content-Type", "application/problem+json")
 		if retry != "" {
@@ -74,6 +88,7 @@ func orderFor(t *testing.T, directory string) *certorder.Order {
 	return &certorder.Order{Directory: directory, Key: text, Request: request}
 }
 
+// TestRefusals checks that a refused order ends at once, so that it delays no other, even if the authority says to wait.
 func TestRefusals(t *testing.T) {
 	now := time.Date(2026, 12, 20, 12, 0, 0, 0, time.UTC)
 	for _, tt := range []struct {
@@ -84,6 +99,14 @@ func TestRefusals(t *testing.T) {
 		{
 			429, `{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many new orders"}`, "7200",
 			certorder.Result{Error: "the certificate authority refused: too many new orders", Retry: now.Add(2 * time.Hour)},
+		},
+		{
+			429, `slow down`, now.Add(time.Hour).Format(http.TimeFormat),
+			certorder.Result{Error: "the certificate authority refused: slow down", Retry: now.Add(time.Hour)},
+		},
+		{
+			503, `{"detail": "maintenance"}`, "3600",
+			certorder.Result{Error: "the certificate authority refused: maintenance", Down: true, Retry: now.Add(time.Hour)},
 		},
 		{
 			429, `{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many for \"a.example\", see https://ca.example/limits"}`, "",
@@ -114,13 +137,41 @@ func TestRefusals(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got := (&Agent{Now: func() time.Time { return now }}).Serve(t.Context(), talk, order)
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		got := (&Agent{Now: func() time.Time { return now }}).Serve(ctx, talk, order)
+		cancel()
 		if !strings.HasSuffix(got.Account, "/account/1") {
 			t.Errorf("%d: the account is lost: %q", tt.status, got.Account)
 		}
 		got.Account = ""
 		if fmt.Sprint(*got) != fmt.Sprint(tt.want) {
 			t.Errorf("%d:\ngot  %+v\nwant %+v", tt.status, *got, tt.want)
+		}
+	}
+}
+
+func TestRefusedAccountBinding(t *testing.T) {
+	order := orderFor(t, refusing(t, 400, `{"detail": "the order has no account"}`, ""))
+	order.KeyID, order.HMAC = "wrong", base64.RawURLEncoding.EncodeToString(make([]byte, 32))
+	got := (&Agent{Now: time.Now}).Serve(t.Context(), nil, order)
+	if got.Error != "the certificate authority refused: unknown key ID" || got.Account != "" || got.Down {
+		t.Errorf("got %+v", *got)
+	}
+}
+
+// TestPollPause checks that the pause for a pending order is limited, while that for renewal information is not.
+func TestPollPause(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Retry-After", "86400") }))
+	defer server.Close()
+	for method, want := range map[string]string{http.MethodPost: "10", http.MethodGet: "86400"} {
+		request, _ := http.NewRequest(method, server.URL, nil)
+		response, err := impatientTransport{server.Client().Transport, time.Now}.RoundTrip(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		response.Body.Close()
+		if got := response.Header.Get("Retry-After"); got != want {
+			t.Errorf("%s: Retry-After is %q, want %q", method, got, want)
 		}
 	}
 }

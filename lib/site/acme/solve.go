@@ -119,7 +119,7 @@ func (a *Agent) validate(ctx context.Context, url string) (*legoacme.ProblemDeta
 		case waited() > limit:
 			return &legoacme.ProblemDetails{Detail: "validation did not finish in time"}, nil
 		}
-		if err := wait.Sleep(ctx, min(max(c.RetryAfter, time.Second), 10*time.Second)); err != nil {
+		if err := wait.Sleep(ctx, max(c.RetryAfter, time.Second)); err != nil {
 			return nil, err
 		}
 	}
