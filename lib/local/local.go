@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"iwx/lib/cli"
@@ -27,6 +28,39 @@ type Server struct {
 	Config   conf.Config
 	Store    *state.Store
 	Identity *cluster.Identity
+
+	latest *atomic.Pointer[conf.Config] // shared by all copies; nil outside a daemon
+}
+
+// SetLatestConfig stores the settings that a daemon has loaded. Config keeps those from its start. The first call must
+// come before the server is copied or shared between goroutines.
+func (s *Server) SetLatestConfig(config conf.Config) {
+	if s.latest == nil {
+		s.latest = new(atomic.Pointer[conf.Config])
+	}
+	s.latest.Store(&config)
+}
+
+// LatestConfig returns the settings as of the daemon's last reload. Each reload yields a new pointer.
+func (s *Server) LatestConfig() *conf.Config {
+	if s.latest == nil {
+		return &s.Config
+	}
+	return s.latest.Load()
+}
+
+// Latest returns a copy of the server whose Config is the latest.
+func (s *Server) Latest() *Server {
+	current := *s
+	current.Config = *s.LatestConfig()
+	return &current
+}
+
+// Reread is like Latest, but also reads the identity again, since the quorum IP may have moved.
+func (s *Server) Reread(ctx context.Context) (current *Server, err error) {
+	current = s.Latest()
+	current.Identity, err = s.Store.Identity(ctx)
+	return current, err
 }
 
 // Open opens the server below the context's root, and closes it when the verb has ended.

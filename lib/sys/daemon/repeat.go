@@ -1,0 +1,45 @@
+package daemon
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
+)
+
+// Try calls do, and returns its error or panic. Unless ctx has ended, it also logs the error under the message failure.
+func Try(ctx context.Context, log *slog.Logger, failure string, do func(context.Context) error) error {
+	err := panics.Try(log, failure, func() error { return do(ctx) })
+	if err != nil && ctx.Err() == nil {
+		log.Error(failure, "error", err)
+	}
+	return err
+}
+
+// Repeat calls Try at once, and again after each pause. It returns nil when ctx ends.
+func Repeat(ctx context.Context, log *slog.Logger, failure string, pause Pause, do func(context.Context) error) error {
+	for wait.Sleep(ctx, pause(Try(ctx, log, failure, do))) == nil {
+	}
+	return nil
+}
+
+// Pause returns how long to wait after a round of work that has ended with err.
+type Pause func(err error) time.Duration
+
+// Every always waits for d.
+func Every(d time.Duration) Pause { return func(error) time.Duration { return d } }
+
+// About waits for d with some jitter, so that servers do not act in step.
+func About(d time.Duration) Pause { return func(error) time.Duration { return wait.Jitter(d) } }
+
+// OnError waits for d instead after a failure, so that a lasting one does not flood the log.
+func (p Pause) OnError(d time.Duration) Pause {
+	return func(err error) time.Duration {
+		if err != nil {
+			return d
+		}
+		return p(nil)
+	}
+}
