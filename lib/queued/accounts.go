@@ -3,35 +3,43 @@ package queued
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"slices"
 	"strings"
 	"time"
 
 	"iwx/lib/cluster"
 	"iwx/lib/database"
+	"iwx/lib/local"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
-// admitNodes creates the sites' database accounts for new nodes, until ctx ends. In a routed network, each node needs
-// its own. Meanwhile, the file NoDatabase keeps those nodes out of the pools.
-func (m *managerDaemon) admitNodes(ctx context.Context) error {
+// Admitter creates the sites' database accounts for new nodes. In a routed network, each node needs its own.
+type Admitter struct {
+	Server *local.Server
+	Log    *slog.Logger
+	Rules  *cluster.Manager
+}
+
+// Run follows the members until ctx ends. The file NoDatabase keeps a node out of the pools until it has its accounts.
+func (a *Admitter) Run(ctx context.Context) error {
 	addresses := func() []string {
-		return lists.Map(m.rules.Members(), func(n cluster.Registration) string { return n.Address.String() })
+		return lists.Map(a.Rules.Members(), func(n cluster.Registration) string { return n.Address.String() })
 	}
 	admitted, due := addresses(), true // the previous daemon may not have finished
-	for !m.Sandboxed() && ctx.Err() == nil {
-		changed, all := m.rules.Changed(), addresses()
+	for !a.Server.Sandboxed() && ctx.Err() == nil {
+		changed, all := a.Rules.Changed(), addresses()
 		waiting := slices.DeleteFunc(slices.Clone(all), func(addr string) bool { return slices.Contains(admitted, addr) })
 		if due || len(waiting) > 0 {
-			err := m.tryLogged(ctx, "cannot create the database accounts for new nodes", func(ctx context.Context) error {
-				if err := cmp.Or(atomicfile.Write(m.NoDatabase, []byte(strings.Join(waiting, " ")), 0o600), database.AdmitServers(ctx, m.current())); err != nil {
+			err := daemon.Try(ctx, a.Log, "cannot create the database accounts for new nodes", func(ctx context.Context) error {
+				if err := cmp.Or(atomicfile.Write(a.Server.NoDatabase, []byte(strings.Join(waiting, " ")), 0o600), database.AdmitServers(ctx, a.Server.Latest())); err != nil {
 					return err
 				}
-				defer daemon.Poke(m.Balance)
-				return atomicfile.Remove(m.NoDatabase)
+				defer daemon.Poke(a.Server.Balance)
+				return atomicfile.Remove(a.Server.NoDatabase)
 			})
 			if due = err != nil; due {
 				_ = wait.Sleep(ctx, 10*time.Second)

@@ -3,42 +3,51 @@ package queued
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"os/exec"
 	"slices"
 	"time"
 
-	dnsops "iwx/lib/ops/dns"
+	"iwx/lib/local"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/state"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/wait"
 )
 
-// renewLimit limits the time of iwx-site renew, which can hang with the share.
-const renewLimit = 6 * time.Hour
+// Renewer runs iwx-site renew on the manager whenever that has work to do.
+type Renewer struct {
+	Server  *local.Server
+	Log     *slog.Logger
+	Tool    func(ctx context.Context, name string, args ...string) *exec.Cmd
+	Changed wait.Signal // set when the certificates of sites may have changed
+}
 
-// renewPause is the time between two runs of iwx-site renew.
-const renewPause = 10 * time.Second
+const (
+	renewLimit = 6 * time.Hour    // for iwx-site renew, which can hang with the share
+	renewPause = 10 * time.Second // between two runs
+)
 
-// renewDueCertificates runs iwx-site renew whenever the certificate of a site is due, until ctx ends.
-// iwx-site saves and prints the failures of single sites. It has no pipe to this daemon, so it survives the
-// daemon's death, and loses no certificate that the authority is about to issue.
-func (m *managerDaemon) renewDueCertificates(ctx context.Context) error {
+// Run renews the certificates that are due, until ctx ends. iwx-site saves and prints the failures of single sites. It
+// has no pipe to the daemon, so it survives the daemon's death, and loses no certificate that is about to be issued.
+func (r *Renewer) Run(ctx context.Context) error {
 	tries := wait.Backoff{First: time.Minute, Max: 15 * time.Minute}
 	for {
 		var pause time.Duration
-		err := m.tryLogged(ctx, "cannot renew site certificates", func(ctx context.Context) (err error) {
-			if pause, err = m.untilRenewal(ctx); err != nil || pause > 0 {
+		err := daemon.Try(ctx, r.Log, "cannot renew site certificates", func(ctx context.Context) (err error) {
+			if pause, err = r.untilRenewal(ctx); err != nil || pause > 0 {
 				return err
 			}
-			renewErr := m.renewSites(ctx)
-			if pause, err = m.untilRenewal(ctx); err != nil || pause > 0 {
+			renewErr := r.renewSites(ctx)
+			if pause, err = r.untilRenewal(ctx); err != nil || pause > 0 {
 				return err
 			}
 			pause = renewPause // another is due
 			return renewErr
 		})
-		changed := m.sites
+		changed := r.Changed
 		if err != nil {
 			pause, changed = tries.Failed(0), nil // the state changes all the time
 		} else {
@@ -51,20 +60,20 @@ func (m *managerDaemon) renewDueCertificates(ctx context.Context) error {
 }
 
 // renewSites runs iwx-site renew.
-func (m *managerDaemon) renewSites(ctx context.Context) error {
+func (r *Renewer) renewSites(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, renewLimit)
 	defer cancel()
-	return fault.Wrap(m.toolCommand(ctx, "iwx-site", "renew").Run(), "iwx-site renew")
+	return fault.Wrap(r.Tool(ctx, "iwx-site", "renew").Run(), "iwx-site renew")
 }
 
-// tidySites runs about once an hour until ctx ends. It rotates the PHP logs of sites, which are on the share.
+// Tidy runs about once an hour until ctx ends. It rotates the PHP logs of sites, which are on the share.
 // If the deletion of a site is unfinished, it runs iwx-site renew, which finishes it.
-func (m *managerDaemon) tidySites(ctx context.Context) error {
+func (r *Renewer) Tidy(ctx context.Context) error {
 	const every = time.Hour
 	for wait.Sleep(ctx, wait.Jitter(every)) == nil {
 		deleted := false
-		_ = m.tryLogged(ctx, "cannot rotate the PHP logs", func(ctx context.Context) error {
-			rows, err := m.Store.Sites(ctx)
+		_ = daemon.Try(ctx, r.Log, "cannot rotate the PHP logs", func(ctx context.Context) error {
+			rows, err := r.Server.Store.Sites(ctx)
 			if err != nil {
 				return err
 			}
@@ -72,7 +81,7 @@ func (m *managerDaemon) tidySites(ctx context.Context) error {
 			_, err = input.Wait(ctx, func() (none struct{}, err error) { // the share may hang
 				for i := range rows {
 					if s := &rows[i]; s.PHP != "" && !s.Deleted {
-						err = errors.Join(err, phpfpm.Rotate(m.Root, &s.Site))
+						err = errors.Join(err, phpfpm.Rotate(r.Server.Root, &s.Site))
 					}
 				}
 				return none, err
@@ -80,7 +89,7 @@ func (m *managerDaemon) tidySites(ctx context.Context) error {
 			return err
 		})
 		if deleted {
-			_ = m.tryLogged(ctx, "cannot finish deleting sites", m.renewSites)
+			_ = daemon.Try(ctx, r.Log, "cannot finish deleting sites", r.renewSites)
 		}
 	}
 	return nil
@@ -88,21 +97,11 @@ func (m *managerDaemon) tidySites(ctx context.Context) error {
 
 // untilRenewal returns the time until a certificate is due, but a minute at most, as somebody may set
 // the clock; 0 if one is due.
-func (m *managerDaemon) untilRenewal(ctx context.Context) (time.Duration, error) {
-	now := m.ctx.Now()
-	next, found, err := m.Store.ACMENext(ctx, m.config.Load().ACME.Directory, now)
+func (r *Renewer) untilRenewal(ctx context.Context) (time.Duration, error) {
+	now := r.Server.Now()
+	next, found, err := r.Server.Store.ACMENext(ctx, r.Server.LatestConfig().ACME.Directory, now)
 	if err != nil || !found {
-		return clockCheckEvery, err
+		return time.Minute, err
 	}
-	return min(max(next.Sub(now), 0), clockCheckEvery), nil
-}
-
-// watchParents looks up the DS records of the signed zones at the start and then every hour, until ctx ends.
-func (m *managerDaemon) watchParents(ctx context.Context) error {
-	for {
-		_ = m.tryLogged(ctx, "cannot look up DS records", func(ctx context.Context) error { return dnsops.AskParents(ctx, m.Server) })
-		if wait.Sleep(ctx, wait.Jitter(time.Hour)) != nil {
-			return nil
-		}
-	}
+	return min(max(next.Sub(now), 0), time.Minute), nil
 }

@@ -3,20 +3,24 @@ package queued
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"iwx/lib/alert"
 	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
-	"iwx/lib/database"
+	"iwx/lib/condition"
+	"iwx/lib/converge"
+	"iwx/lib/local"
 	"iwx/lib/local/teardown"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/site/job"
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/command"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
 	"iwx/lib/sys/panics"
@@ -34,10 +38,14 @@ const (
 	testAgain   = time.Minute // after a failed test of the fence
 )
 
-// sentry is a node's part in automatic failover. Every node reports whether it could run corosync. The witness
-// and the standby watch the manager, and the standby decides.
-type sentry struct {
-	*nodeDaemon
+// Sentry runs on every node, and reports whether that could run corosync. On the witness and the standby it also watches
+// the manager, and on the standby it decides.
+type Sentry struct {
+	Server  *local.Server
+	Log     *slog.Logger
+	Keeper  *converge.Keeper
+	Changed func() // wakes the node's reporter
+
 	observer atomic.Pointer[failover.Observer] // nil unless this node is in the ring
 	trying   atomic.Bool                       // this standby has decided on a failover, which has not ended
 
@@ -45,14 +53,14 @@ type sentry struct {
 	report failover.Report
 }
 
-func (n *nodeDaemon) newSentry() *sentry {
-	s := &sentry{nodeDaemon: n, report: failover.Report{Health: true}}
-	s.report.Corosync = failover.ProblemOf(failover.Corosync{Root: n.Root}.Usable())
+// Init prepares the first report, and returns the sentry.
+func (s *Sentry) Init() *Sentry {
+	s.report = failover.Report{Health: true, Corosync: failover.ProblemOf(failover.Corosync{Root: s.Server.Root}.Usable())}
 	return s
 }
 
-// current returns a copy of the report.
-func (s *sentry) current() *failover.Report {
+// Report returns the sentry's part of the node's status.
+func (s *Sentry) Report() *failover.Report {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	report := s.report
@@ -60,21 +68,21 @@ func (s *sentry) current() *failover.Report {
 }
 
 // update changes the report, and has it sent if it differs.
-func (s *sentry) update(change func(*failover.Report)) {
+func (s *Sentry) update(change func(*failover.Report)) {
 	s.mu.Lock()
 	before := s.report
 	change(&s.report)
 	changed := s.report != before
 	s.mu.Unlock()
 	if changed {
-		s.replayer.WakeReporter()
+		s.Changed()
 	}
 }
 
-func (s *sentry) spec() failover.Spec { return failover.Of(s.keeper.Desired()) }
+func (s *Sentry) spec() failover.Spec { return failover.Of(s.Keeper.Desired()) }
 
 // view returns what this node has seen of the manager. Outside the ring, that is the zero Testimony.
-func (s *sentry) view() failover.Testimony {
+func (s *Sentry) view() failover.Testimony {
 	if o := s.observer.Load(); o != nil {
 		return o.Testify(failover.Ask)
 	}
@@ -82,15 +90,15 @@ func (s *sentry) view() failover.Testimony {
 }
 
 // health returns what the manager has just reported about itself.
-func (s *sentry) health() failover.Health {
+func (s *Sentry) health() failover.Health {
 	if o := s.observer.Load(); o != nil {
 		return o.Observed().Current(job.Clock())
 	}
 	return failover.Health{}
 }
 
-// run follows the profile until ctx ends, and watches the manager while this node is in a ring.
-func (s *sentry) run(ctx context.Context) error {
+// Run follows the profile until ctx ends, and watches the manager while this node is in a ring.
+func (s *Sentry) Run(ctx context.Context) error {
 	ring, stop := "", func() {}
 	defer func() { stop() }()
 	for {
@@ -102,10 +110,10 @@ func (s *sentry) run(ctx context.Context) error {
 				stop = s.watch(ctx, spec)
 			}
 		}
-		corosync := failover.ProblemOf(failover.Corosync{Root: s.Root}.Usable())
+		corosync := failover.ProblemOf(failover.Corosync{Root: s.Server.Root}.Usable())
 		deciding := spec.Armed() && spec.Role == failover.Standby
-		if !deciding && s.current().Decision.State != "" {
-			_ = failover.Saved{}.Write(s.Run)
+		if !deciding && s.Report().Decision.State != "" {
+			_ = failover.Saved{}.Write(s.Server.Run)
 		}
 		s.update(func(r *failover.Report) {
 			if r.Corosync = corosync; !deciding {
@@ -119,23 +127,23 @@ func (s *sentry) run(ctx context.Context) error {
 }
 
 // watch starts the work of the witness or the standby in one ring. stop ends it.
-func (s *sentry) watch(ctx context.Context, spec failover.Spec) (stop func()) {
+func (s *Sentry) watch(ctx context.Context, spec failover.Spec) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	observer := failover.NewObserver(job.Clock, failover.ReadObserved(s.Run, spec.RingID()))
+	observer := failover.NewObserver(job.Clock, failover.ReadObserved(s.Server.Run, spec.RingID()))
 	observer.Begun, observer.Record = s.failoverBegun, s.recordFailover
 	s.observer.Store(observer)
 	var running sync.WaitGroup
 	repeat := func(what string, pause time.Duration, do func(context.Context) error) {
 		running.Go(func() {
-			_ = panics.Catch(func() error { return s.repeat(ctx, what, func(error) time.Duration { return pause }, do) })
+			_ = panics.Catch(func() error { return daemon.Repeat(ctx, s.Log, what, daemon.Every(pause), do) })
 		})
 	}
 	repeat("cannot probe the manager", probeEvery, func(ctx context.Context) error {
-		id, err := s.Store.Identity(ctx) // the quorum IP may move
+		id, err := s.Server.Store.Identity(ctx) // the quorum IP may move
 		answers := err != nil || failover.Answers(ctx, id.Manager)
 		if ctx.Err() == nil {
 			observer.Note(answers)
-			err = cmp.Or(err, observer.Observed().Write(s.Run, spec.RingID()))
+			err = cmp.Or(err, observer.Observed().Write(s.Server.Run, spec.RingID()))
 		}
 		return err
 	})
@@ -147,7 +155,7 @@ func (s *sentry) watch(ctx context.Context, spec failover.Spec) (stop func()) {
 		return err
 	})
 	if spec.Role == failover.Standby {
-		d := &decider{sentry: s, saved: failover.ReadSaved(s.Run)}
+		d := &decider{Sentry: s, saved: failover.ReadSaved(s.Server.Run)}
 		if d.saved.Ring != spec.RingID() {
 			d.saved = failover.Saved{Ring: spec.RingID()}
 		}
@@ -157,32 +165,32 @@ func (s *sentry) watch(ctx context.Context, spec failover.Spec) (stop func()) {
 }
 
 // failoverBegun reports whether this standby is taking over, or this witness has recorded a failover.
-func (s *sentry) failoverBegun() bool {
+func (s *Sentry) failoverBegun() bool {
 	if s.spec().Role == failover.Witness {
-		return !setup.IsMissing(s.Witnessed)
+		return !setup.IsMissing(s.Server.Witnessed)
 	}
-	locked, err := flock.IsLocked(failover.LockFile(s.Run))
+	locked, err := flock.IsLocked(failover.LockFile(s.Server.Run))
 	return locked || err != nil || s.trying.Load()
 }
 
 // recordFailover implements failover.Observer's Record. The file is empty, so that it fits on a full disk.
-func (s *sentry) recordFailover(begun bool) error {
+func (s *Sentry) recordFailover(begun bool) error {
 	if begun {
-		return atomicfile.Write(s.Witnessed, nil, 0o600)
+		return atomicfile.Write(s.Server.Witnessed, nil, 0o600)
 	}
-	return atomicfile.Remove(s.Witnessed)
+	return atomicfile.Remove(s.Server.Witnessed)
 }
 
-// testFence tests the fence while this node is the standby: when it changes, on request, and at intervals.
-func (s *sentry) testFence(ctx context.Context) error {
+// TestFence tests the fence while this node is the standby: when it changes, on request, and at intervals.
+func (s *Sentry) TestFence(ctx context.Context) error {
 	due := time.Duration(0)
 	for wait.Sleep(ctx, checkOften) == nil {
 		spec := s.spec()
 		silent := s.observer.Load() != nil && !s.view().Answers // its power may be what is lost; the fence decides then
-		if spec.Fence.Test == "" || silent || spec.TestID() == s.current().Tested && job.Clock() < due {
+		if spec.Fence.Test == "" || silent || spec.TestID() == s.Report().Tested && job.Clock() < due {
 			continue
 		}
-		err := s.tryLogged(ctx, "the fence would not work", spec.Fence.Try)
+		err := daemon.Try(ctx, s.Log, "the fence would not work", spec.Fence.Try)
 		if due = job.Clock() + testEvery; err != nil {
 			due = job.Clock() + testAgain
 		}
@@ -195,7 +203,7 @@ func (s *sentry) testFence(ctx context.Context) error {
 
 // decider collects the standby's facts, and acts on failover.Decide.
 type decider struct {
-	*sentry
+	*Sentry
 	saved  failover.Saved
 	facts  failover.Facts  // of the last decision
 	outage failover.Outage // likewise
@@ -203,13 +211,13 @@ type decider struct {
 
 // decide makes one decision, unless the last one is recent enough.
 func (d *decider) decide(ctx context.Context) error {
-	spec, view, now := d.spec(), d.view(), d.ctx.Now()
+	spec, view, now := d.spec(), d.view(), d.Server.Now()
 	if spec.RingID() != d.saved.Ring || !d.observer.Load().Probed() {
 		return nil
 	}
 	f := failover.Facts{Delay: spec.Delay, Answers: view.Answers, Away: view.Away, Trying: d.trying.Load(), Health: d.health()}
 	works := f.Answers && f.Health.Fault == ""
-	f.Paused = wait.Left(spec.PausedUntil, failover.MaxPause, now)+wait.Left(failover.LocalPause(d.Run), failover.MaxPause, now) > 0
+	f.Paused = wait.Left(spec.PausedUntil, failover.MaxPause, now)+wait.Left(failover.LocalPause(d.Server.Run), failover.MaxPause, now) > 0
 	pause := map[failover.State]time.Duration{failover.Ready: checkSeldom, failover.NotReady: checkOften, failover.Paused: checkOften, failover.Refused: checkOften}[d.saved.Decision.State]
 	outage := d.observer.Load().Observed().Outage
 	if f.Answers && !works {
@@ -231,7 +239,7 @@ func (d *decider) decide(ctx context.Context) error {
 	memory, decision := failover.Decide(d.saved.Memory, f)
 	if decision.State == failover.Ready || decision.State == failover.Promote || f.Answers && !works && !f.Trying { // only then is it worth asking MariaDB
 		f.Unfit = failover.ProblemOf(d.checkFit(ctx, &spec, f.Answers, memory.Heard))
-		if report := d.current(); f.Answers { // the test cannot be repeated once the manager is lost; the fence decides then
+		if report := d.Report(); f.Answers { // the test cannot be repeated once the manager is lost; the fence decides then
 			if d.saved.Unfit = f.Unfit; report.Tested == "" && spec.Fence.Check() == nil {
 				report.Fence.Reason = "the fence has not been tested yet"
 			}
@@ -242,7 +250,7 @@ func (d *decider) decide(ctx context.Context) error {
 		// A broken manager's log says more than the replica's connection.
 		if f.Answers && f.Health.Lasting && f.Health.Veto.Reason == "" {
 			f.Unfit = failover.ProblemOf(d.checkSuccessor(ctx, f.Health))
-			f.Unfit, d.saved.Unfit = cmp.Or(f.Unfit, d.current().Fence), cmp.Or(f.Unfit, d.saved.Unfit)
+			f.Unfit, d.saved.Unfit = cmp.Or(f.Unfit, d.Report().Fence), cmp.Or(f.Unfit, d.saved.Unfit)
 		}
 		memory, decision = failover.Commit(d.saved.Memory, f, spec.Caller(ctx))
 	}
@@ -254,13 +262,13 @@ func (d *decider) decide(ctx context.Context) error {
 	}
 	decision = d.act(ctx, &spec, decision, works)
 	if decision != d.saved.Decision {
-		d.log.Info("automatic failover: "+string(decision.State), "reason", decision.Reason)
+		d.Log.Info("automatic failover: "+string(decision.State), "reason", decision.Reason)
 	}
 	d.facts, d.saved.Memory, d.saved.Decision = f, memory, decision
 	d.update(func(r *failover.Report) {
 		r.Decision, r.Witness, r.PausedUntil = decision, spec.Servers[failover.Witness-1].Name, spec.PausedUntil
 	})
-	return d.saved.Write(d.Run)
+	return d.saved.Write(d.Server.Run)
 }
 
 // checkFit fails unless this server could replace the manager, which last answered at heard, by job.Clock.
@@ -268,11 +276,11 @@ func (d *decider) checkFit(ctx context.Context, spec *failover.Spec, answers boo
 	if err := spec.Fence.Check(); err != nil {
 		return err
 	}
-	mirror := standby.Of(d.keeper.Desired())
+	mirror := standby.Of(d.Keeper.Desired())
 	if mirror == nil {
 		return fault.New(fault.Failed, "this server is no longer the standby")
 	}
-	now, clock := d.ctx.Now(), job.Clock()
+	now, clock := d.Server.Now(), job.Clock()
 	running, ran := answers, heard
 	if d.outage.Covers(d.saved.Connected, heard) {
 		running, ran = false, d.saved.Connected
@@ -286,12 +294,12 @@ func (d *decider) checkFit(ctx context.Context, spec *failover.Spec, answers boo
 
 // checkSuccessor fails unless this server could replace a broken manager without losing anything.
 func (d *decider) checkSuccessor(ctx context.Context, h failover.Health) error {
-	mirror := standby.Of(d.keeper.Desired())
-	contact, err := d.Store.Contact(ctx)
+	mirror := standby.Of(d.Keeper.Desired())
+	contact, err := d.Server.Store.Contact(ctx)
 	if err != nil || mirror == nil {
 		return cmp.Or(err, fault.New(fault.Failed, "this server is no longer the standby"))
 	}
-	return cmp.Or(takeover.CheckSuccessor(ctx, d.Server, *mirror, h.Log, checkOften), takeover.CheckFit(d.Server, *mirror, contact.AnsweredAt, d.ctx.Now()))
+	return cmp.Or(takeover.CheckSuccessor(ctx, d.Server, *mirror, h.Log, checkOften), takeover.CheckFit(d.Server, *mirror, contact.AnsweredAt, d.Server.Now()))
 }
 
 // act starts a failover, or follows one that was started. It returns the decision to report.
@@ -301,7 +309,7 @@ func (d *decider) act(ctx context.Context, spec *failover.Spec, decision failove
 	}
 	attempt, err := takeover.ReadAttempt(d.Server)
 	running := false
-	if attempt != nil && !d.Sandboxed() {
+	if attempt != nil && !d.Server.Sandboxed() {
 		running, _ = systemd.IsActive(ctx, takeover.FailoverUnit)
 		attempt, err = takeover.ReadAttempt(d.Server) // again: it may have just ended
 	}
@@ -309,10 +317,10 @@ func (d *decider) act(ctx context.Context, spec *failover.Spec, decision failove
 	retry := attempt != nil && d.saved.Decision.State == failover.Refused
 	if decision.State == failover.Promote && !running {
 		attempt = &takeover.Attempt{Manager: spec.Fence.Target.Name, Reason: decision.Reason}
-		if err = teardown.Note(ctx, d.Store, d.Paths, teardown.File, d.Paths.Failover, d.ctx.Now()); err == nil {
+		if err = teardown.Note(ctx, d.Server.Store, d.Server.Paths, teardown.File, d.Server.Paths.Failover, d.Server.Now()); err == nil {
 			err = attempt.Write(d.Server)
 		}
-		if err == nil && !d.Sandboxed() {
+		if err == nil && !d.Server.Sandboxed() {
 			err = systemd.Do(ctx, "start", takeover.FailoverUnit)
 		}
 		if err != nil {
@@ -329,7 +337,7 @@ func (d *decider) act(ctx context.Context, spec *failover.Spec, decision failove
 	case running || ctx.Err() != nil:
 		return failover.Decision{State: failover.Running, Problem: failover.Problem{Reason: "see journalctl -u iwx-failover"}}
 	case works:
-		_ = atomicfile.Remove(d.Paths.Failover)
+		_ = atomicfile.Remove(d.Server.Paths.Failover)
 		return decision
 	case err != nil:
 		return refused(err)
@@ -339,71 +347,42 @@ func (d *decider) act(ctx context.Context, spec *failover.Spec, decision failove
 	return refused(fault.New(fault.Failed, "the failover was interrupted"))
 }
 
-// announce sends a request to the standby and the witness, and reports whether both have received it.
-func (m *managerDaemon) announce(ctx context.Context, request failover.Request) bool {
-	spec, all := failover.Of(m.keeper.Desired()), true
-	for _, role := range []failover.Role{failover.Standby, failover.Witness} {
-		if spec.Armed() {
-			_, err := spec.Call(ctx, role, request)
-			all = all && err == nil
+// Alerter returns a node's alerter, which only reports a silent manager and a refused failover. It sends nothing unless
+// the node's profile has the settings for alerts. Earlier interruptions, such as restarts and switchovers, must not
+// silence the alert for a real loss.
+func (s *Sentry) Alerter() *Alerter {
+	spec := func() alert.Spec {
+		spec := alert.Of(s.Keeper.Desired())
+		spec.Delay -= spec.Delay / 6 // a node needs up to 25 s to notice a power cut
+		if s.Report().Decision.State == failover.Refused {
+			spec.Delay = 0
 		}
+		return spec
 	}
-	return all
+	return &Alerter{Server: s.Server, Log: s.Log, Spec: spec, Every: checkOften, Rule: alert.Rule{Each: true}, Find: s.conditions}
 }
 
-// monitor runs a takeover.Monitor until ctx ends.
-func (m *managerDaemon) monitor(ctx context.Context) error {
-	monitor := takeover.OpenMonitor(m.Server)
-	pause := func(error) time.Duration {
-		if monitor.Automatic && monitor.Health.Fault != "" {
-			return probeEvery
-		}
-		return databaseCheck
+// conditions returns the problems that a node reports itself.
+func (s *Sentry) conditions(ctx context.Context) (list []condition.Condition, drained func(string) bool, err error) {
+	decision := s.Report().Decision
+	health := s.health() // A broken manager adds the refusal to its own alert, unless it cannot record reports.
+	if decision.State == failover.Refused && (!s.view().Answers || health.ReadOnly) {
+		list = append(list, condition.Condition{Kind: condition.KindFailover, State: string(decision.State), Severity: condition.Failed, Detail: decision.Reason, Hint: decision.Hint})
 	}
-	return m.repeat(ctx, "cannot check this manager's health", pause, func(ctx context.Context) error {
-		if m.switching.Load() || m.ended.Load() != nil {
-			return nil
-		}
-		here, before := m.current(), monitor.Health
-		here.Identity = m.rules.CurrentIdentity()
-		used, err := database.OnManager(ctx, here)
-		if c := m.read.Load(); c != nil && err == nil {
-			monitor.Follow(c, used, m.ctx.Now())
-		}
-		err = monitor.Check(ctx, m.log)
-		if m.rules.Health.Store(new(monitor.Health)); before.Sealed && !monitor.Health.Sealed {
-			m.allowWrites(ctx)
-		}
-		return err
-	})
-}
-
-// announceShutdown tells the standby and the witness that this manager is back. When ctx ends because the server is
-// shutting down, it tells them that, so that a reboot is not taken for a loss.
-func (m *managerDaemon) announceShutdown(ctx context.Context) error {
-	limited, cancel := context.WithTimeout(ctx, failover.Shutdown)
-	defer cancel()
-	_ = wait.Until(limited, wait.Every(checkOften), func() (bool, error) { return m.announce(limited, failover.Back), nil })
-	<-ctx.Done()
-	if spec := failover.Of(m.keeper.Desired()); !spec.Armed() || m.Sandboxed() {
-		return nil
+	contact, err := s.Server.Store.Contact(ctx)
+	if err != nil || contact.SilentAt.IsZero() || s.view().Away > 0 {
+		return list, nil, err
 	}
-	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), 8*time.Second)
-	defer cancel()
-	if state, _ := command.Run(ctx, "systemctl", "is-system-running"); string(state) == "stopping\n" {
-		m.log.Info("announcing the shutdown to the standby and the witness", "received", m.announce(ctx, failover.Leave))
+	id, err := s.Server.Store.Identity(ctx)
+	if err != nil {
+		return nil, nil, err
 	}
-	return nil
-}
-
-// resumeTakeover continues an automatic failover that a reboot has interrupted. It fails until a promotion has mounted
-// the shares: this daemon would export empty ones, and have mail delivered where the mount then hides it.
-func (m *managerDaemon) resumeTakeover(ctx context.Context) error {
-	if m.Sandboxed() {
-		return nil
+	silent := condition.Condition{
+		Kind: condition.KindManager, Node: id.Manager.Addr().String(), State: "does not answer", Severity: condition.Failed, Since: contact.SilentAt, Detail: contact.Error,
+		Hint: "check the manager's power and network; if it is lost, run on the standby: iwx-standby promote",
 	}
-	if attempt, _ := takeover.ReadAttempt(m.Server); attempt != nil {
-		_ = systemd.Do(ctx, "start --no-block", takeover.FailoverUnit)
+	if decision.State == failover.Waiting || decision.State == failover.Paused {
+		silent.Detail += "; automatic failover is " + string(decision.State) + ": " + decision.Reason
 	}
-	return takeover.CheckMounted(ctx, m.Server)
+	return append(list, silent), nil, nil
 }

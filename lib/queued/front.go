@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -15,9 +17,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/cluster"
 	"iwx/lib/cluster/api"
 	"iwx/lib/local"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/sockets"
@@ -25,15 +29,19 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// front runs iwx-api, opens its listening sockets, and answers the requests that it forwards.
-type front struct {
-	manager *managerDaemon
-	backend *api.Backend
-	user    *host.Account // of iwx-api; nil: the user of this process
+// Supervisor runs iwx-api, opens its listening sockets, and answers the requests that it forwards.
+type Supervisor struct {
+	Server      *local.Server
+	Log         *slog.Logger
+	Level       slog.Leveler // of iwx-api's log
+	Rules       *cluster.Manager
+	Certificate *CertificateKeeper
+	Tool        func(ctx context.Context, name string, args ...string) *exec.Cmd
 
-	promoted bool // it also listens at its own address, where its predecessor looks for it; see rivals
-
-	listens chan struct{} // closed when the socket for iwx-api exists
+	backend  *api.Backend
+	user     *host.Account // of iwx-api; nil: the user of this process
+	promoted bool          // it also listens at its own address, where its predecessor looks for it
+	listens  chan struct{} // closed when the socket for iwx-api exists
 
 	mu   sync.Mutex
 	open map[netip.AddrPort]*net.TCPListener
@@ -42,119 +50,137 @@ type front struct {
 // frontUser is the user that iwx-api runs as.
 const frontUser = "iwx"
 
-// publish sends iwx-api the manager's current addresses, certificate and members, and opens and
-// closes listening sockets to match.
-func (f *front) publish(ctx context.Context) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	claim, err := f.manager.rules.Claim(ctx)
+// Init prepares the supervisor for use. The first Publish then opens the sockets.
+func (s *Supervisor) Init(ctx context.Context) error {
+	taken, err := s.Server.Store.Takeover(ctx)
 	if err != nil {
 		return err
 	}
-	id := f.manager.rules.CurrentIdentity()
+	s.promoted, s.listens, s.open = taken != nil && taken.Node != "", make(chan struct{}), map[netip.AddrPort]*net.TCPListener{}
+	s.backend = &api.Backend{Rules: s.Rules, CA: s.Rules.Signer.CA.Cert, Users: []uint32{uint32(os.Geteuid())}, Now: s.Server.Now, Log: s.Log}
+	if !s.Server.Sandboxed() {
+		user, err := host.LookupUser(ctx, frontUser)
+		if err != nil {
+			return fault.Hint(err, "create the user: systemd-sysusers iwx.conf")
+		}
+		s.user, s.backend.Users = &user, append(s.backend.Users, user.UID)
+	}
+	return nil
+}
+
+// Publish sends iwx-api the manager's current addresses, certificate and members, and opens and
+// closes listening sockets to match.
+func (s *Supervisor) Publish(ctx context.Context) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	claim, err := s.Rules.Claim(ctx)
+	if err != nil {
+		return err
+	}
+	id := s.Rules.CurrentIdentity()
 	wanted := id.ManagerAddresses()
-	if f.promoted && id.Address.IsValid() {
+	if s.promoted && id.Address.IsValid() {
 		wanted = append(wanted, netip.AddrPortFrom(id.Address, id.Manager.Port()))
 	}
 	for _, at := range wanted {
-		if f.open[at] != nil {
+		if s.open[at] != nil {
 			continue
 		}
 		l, err := listen(ctx, at)
 		if err != nil {
 			return err
 		}
-		f.open[at] = l
+		s.open[at] = l
 	}
 	var former []*net.TCPListener
-	for at, l := range f.open {
+	for at, l := range s.open {
 		if !slices.Contains(wanted, at) {
 			former = append(former, l)
-			delete(f.open, at)
+			delete(s.open, at)
 		}
 	}
-	err = f.backend.Offer(api.Offer{Claim: claim, Creds: f.manager.creds, Listeners: f.open, Members: f.manager.rules.Members(), Level: f.manager.level.Level().String()})
+	err = s.backend.Offer(api.Offer{Claim: claim, Creds: s.Certificate.Creds, Listeners: s.open, Members: s.Rules.Members(), Level: s.Level.Level().String()})
 	for _, l := range former {
 		l.Close()
 	}
 	return err
 }
 
-// close closes all listening sockets.
-func (f *front) close() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for _, l := range f.open {
+// Close closes all listening sockets.
+func (s *Supervisor) Close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, l := range s.open {
 		l.Close()
 	}
 }
 
-// follow calls publish whenever the nodes or the certificate change.
-func (f *front) follow(ctx context.Context) error {
+// Follow calls Publish whenever the nodes or the certificate change.
+func (s *Supervisor) Follow(ctx context.Context) error {
 	for {
-		changed := f.manager.rules.Changed()
-		_ = f.manager.tryLogged(ctx, "cannot update the iwx-api settings", f.publish)
+		changed := s.Rules.Changed()
+		_ = daemon.Try(ctx, s.Log, "cannot update the iwx-api settings", s.Publish)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-		case <-f.manager.certified:
+		case <-s.Certificate.Changed:
 		}
 	}
 }
 
-// serve makes the Unix socket that only iwx-api can reach, and answers the requests that iwx-api forwards
+// Serve makes the Unix socket that only iwx-api can reach, and answers the requests that iwx-api forwards
 // there.
-func (f *front) serve(ctx context.Context) error {
+func (s *Supervisor) Serve(ctx context.Context) error {
 	group, mode := -1, os.FileMode(0o700)
-	if f.user != nil {
-		group, mode = int(f.user.GID), 0o750
+	if s.user != nil {
+		group, mode = int(s.user.GID), 0o750
 	}
-	err := atomicfile.MkdirAll(f.manager.API, mode)
+	err := atomicfile.MkdirAll(s.Server.API, mode)
 	if err == nil {
-		err = errors.Join(os.Chown(f.manager.API, -1, group), os.Chmod(f.manager.API, mode)) // a killed daemon may have left it
+		err = errors.Join(os.Chown(s.Server.API, -1, group), os.Chmod(s.Server.API, mode)) // a killed daemon may have left it
 	}
 	var l *net.UnixListener
 	if err == nil {
-		l, err = api.Listen(f.manager.API, group)
+		l, err = api.Listen(s.Server.API, group)
 	}
 	if err != nil {
 		return fmt.Errorf("socket for iwx-api: %w", err)
 	}
-	defer os.RemoveAll(f.manager.API)
-	close(f.listens)
-	return f.backend.Serve(ctx, l)
+	defer os.RemoveAll(s.Server.API)
+	close(s.listens)
+	return s.backend.Serve(ctx, l)
 }
 
 // frontWait is the time without a connection of iwx-api after which that is reported.
 const frontWait = 10 * time.Second
 
-// run keeps iwx-api running, as a unit of systemd or else as a child of this process.
-func (f *front) run(ctx context.Context) error {
+// Run keeps iwx-api running, as a unit of systemd or else as a child of this process.
+func (s *Supervisor) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-f.listens:
+	case <-s.listens:
 	}
-	runAPI := f.unit
-	if f.manager.Sandboxed() || !host.SystemdRunning() {
+	runAPI := s.unit
+	if s.Server.Sandboxed() || !host.SystemdRunning() {
 		runAPI = func(ctx context.Context) error {
 			dir, err := host.LibexecDir()
 			if err != nil {
 				return err
 			}
-			cmd := f.manager.toolCommand(ctx, filepath.Join(dir, "iwx-api"))
-			if f.user != nil {
-				cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: f.user.UID, Gid: f.user.GID}}
+			cmd := s.Tool(ctx, filepath.Join(dir, "iwx-api"))
+			if s.user != nil {
+				cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: s.user.UID, Gid: s.user.GID}}
 			}
 			return cmd.Run()
 		}
 	}
-	tries := retryWaits()
+	tries := wait.Backoff{First: time.Second, Max: 20 * time.Second}
 	for {
-		began := f.manager.ctx.Now()
-		err := f.manager.tryLogged(ctx, "iwx-api is not running, so nodes cannot connect", runAPI)
-		took := f.manager.ctx.Now().Sub(began)
+		began := s.Server.Now()
+		err := daemon.Try(ctx, s.Log, "iwx-api is not running, so nodes cannot connect", runAPI)
+		took := s.Server.Now().Sub(began)
 		if took > frontWait {
 			tries.Reset()
 		}
@@ -170,14 +196,14 @@ func (f *front) run(ctx context.Context) error {
 
 // unit starts the systemd unit of iwx-api, and watches it. It fails when iwx-api has not been connected for
 // frontWait.
-func (f *front) unit(ctx context.Context) error {
+func (s *Supervisor) unit(ctx context.Context) error {
 	if err := systemd.Do(ctx, "start", local.APIUnit); err != nil {
 		return err
 	}
-	last := f.manager.ctx.Now()
-	for f.manager.ctx.Now().Sub(last) < frontWait {
-		if f.backend.Served() {
-			last = f.manager.ctx.Now()
+	last := s.Server.Now()
+	for s.Server.Now().Sub(last) < frontWait {
+		if s.backend.Served() {
+			last = s.Server.Now()
 		}
 		if err := wait.Sleep(ctx, time.Second); err != nil {
 			return err

@@ -4,14 +4,17 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/crontab"
 	"iwx/lib/site/job"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
 )
@@ -19,40 +22,42 @@ import (
 // jobsEvery is the interval in which the crontabs of sites are compared with the state.
 const jobsEvery = 5 * time.Second
 
-// cronJobs has cron(8) run the jobs of sites while this server has the manager's lease. It implements
+// CronJobs has cron(8) run the jobs of sites while this server has the manager's lease. It implements
 // replay.Jobs.
-type cronJobs struct {
-	*daemonBase
-	cron crontab.Cron
-	able func() bool // whether the server can run them, apart from cron
+type CronJobs struct {
+	Server *local.Server
+	Log    *slog.Logger
+	cron   crontab.Cron
+	able   func() bool // whether the server can run them, apart from cron
 }
 
-func (d *daemonBase) newJobs(able func() bool) (*cronJobs, error) {
+// NewCronJobs returns the jobs of a server, which offers to run them only while able returns true.
+func NewCronJobs(s *local.Server, log *slog.Logger, able func() bool) (*CronJobs, error) {
 	libexec, err := host.LibexecDir()
-	return &cronJobs{daemonBase: d, cron: crontab.Cron{Paths: d.Paths, Shell: filepath.Join(libexec, "iwx-job")}, able: able}, err
+	return &CronJobs{Server: s, Log: log, cron: crontab.Cron{Paths: s.Paths, Shell: filepath.Join(libexec, "iwx-job")}, able: able}, err
 }
 
-func (j *cronJobs) Ready() bool          { return j.cron.Runs() && j.able() }
-func (j *cronJobs) Clock() time.Duration { return job.Clock() }
+func (j *CronJobs) Ready() bool          { return j.cron.Runs() && j.able() }
+func (j *CronJobs) Clock() time.Duration { return job.Clock() }
 
 // Lease saves for iwx-job(8) until when this server may start jobs; end is a time of job.Clock, and 0 removes
 // the lease. If the daemon ends, the lease expires by itself.
-func (j *cronJobs) Lease(end time.Duration) {
+func (j *CronJobs) Lease(end time.Duration) {
 	var err error
 	if end > 0 {
-		err = job.Lease{Until: end}.Write(j.JobLease)
-	} else if err = os.Remove(j.JobLease); errors.Is(err, fs.ErrNotExist) {
+		err = job.Lease{Until: end}.Write(j.Server.JobLease)
+	} else if err = os.Remove(j.Server.JobLease); errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}
 	if err != nil {
-		j.log.Error("cannot save the lease for cron jobs", "error", err)
+		j.Log.Error("cannot save the lease for cron jobs", "error", err)
 	}
 }
 
-// run rewrites the crontabs of sites when the state or the lease changes, until ctx ends. Without a lease,
+// Run rewrites the crontabs of sites when the state or the lease changes, until ctx ends. Without a lease,
 // this server has no crontabs.
-func (j *cronJobs) run(ctx context.Context) error {
-	version, err := j.Store.Watch(ctx)
+func (j *CronJobs) Run(ctx context.Context) error {
+	version, err := j.Server.Store.Watch(ctx)
 	if err != nil {
 		return err
 	}
@@ -61,15 +66,15 @@ func (j *cronJobs) run(ctx context.Context) error {
 	var hadLease bool
 	seen := int64(-1) // the version of the state in the crontabs; -1: unknown
 	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; {
-		err := j.tryLogged(ctx, "cannot write the sites' crontabs", func(ctx context.Context) error {
-			hasLease := job.ReadLease(j.JobLease).Until > 0
+		err := daemon.Try(ctx, j.Log, "cannot write the sites' crontabs", func(ctx context.Context) error {
+			hasLease := job.ReadLease(j.Server.JobLease).Until > 0
 			current, err := version.Read(ctx)
 			if err != nil || seen >= 0 && hasLease == hadLease && (current == seen || !hasLease) {
 				return err // nil: the crontabs are up to date
 			}
 			var specs []site.Spec
 			if hasLease {
-				sites, err := j.Store.SitesWithJobs(ctx)
+				sites, err := j.Server.Store.SitesWithJobs(ctx)
 				if err != nil {
 					return err
 				}
@@ -89,8 +94,8 @@ func (j *cronJobs) run(ctx context.Context) error {
 	return nil
 }
 
-// renew renews the manager's own lease until ctx is done.
-func (j *cronJobs) renew(ctx context.Context, rules *cluster.Manager) error {
+// RenewLease renews the manager's own lease until ctx is done.
+func (j *CronJobs) RenewLease(ctx context.Context, rules *cluster.Manager) error {
 	for wait.Sleep(ctx, jobsEvery) == nil {
 		asked, end := job.Clock(), time.Duration(0)
 		if lease := rules.LeaseJobs(); lease > 0 {

@@ -2,12 +2,14 @@ package queued
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"iwx/lib/cluster"
-	serverlogs "iwx/lib/nodestatus/logs"
+	"iwx/lib/local"
+	"iwx/lib/nodestatus/logs"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
@@ -15,30 +17,33 @@ import (
 // newLinesEvery is the pause between two looks for new lines that somebody follows.
 const newLinesEvery = 250 * time.Millisecond
 
-// logs reports lines of the logs of sites to a manager of version 0.1. Later ones ask over the channel.
-type logs struct {
-	*nodeDaemon
+// Responder reports log lines to a manager of version 0.1. Later ones ask over the channel.
+type Responder struct {
+	Server  *local.Server
+	Log     *slog.Logger
+	Changed func() // wakes the node's reporter
+	Wake    wait.Signal
+
 	order   atomic.Value // string: the last one received
-	wake    wait.Signal
 	reports atomic.Value // []cluster.LogReport: for the requests in the order
 }
 
-// handle handles an order. It does not wait for the lines.
-func (l *logs) handle(orders cluster.Orders) {
+// Handle handles an order. It does not wait for the lines.
+func (l *Responder) Handle(orders cluster.Orders) {
 	if l.order.Swap(orders.Logs) != orders.Logs {
-		l.wake.Set()
+		l.Wake.Set()
 	}
 }
 
-// extend adds the reports to the node's status.
-func (l *logs) extend(s *cluster.Status) { s.Logs, _ = l.reports.Load().([]cluster.LogReport) }
+// Extend adds the reports to the node's status.
+func (l *Responder) Extend(s *cluster.Status) { s.Logs, _ = l.reports.Load().([]cluster.LogReport) }
 
-// run answers the manager's requests for lines of logs, until ctx ends. The answers travel in the node's
+// Run answers the manager's requests for lines of logs, until ctx ends. The answers travel in the node's
 // status. A request that follows a log is answered only when there are new lines.
-func (l *logs) run(ctx context.Context) error {
+func (l *Responder) Run(ctx context.Context) error {
 	for {
 		pause := time.Hour
-		err := panics.Try(l.log, "read site logs", func() error {
+		err := panics.Try(l.Log, "read site logs", func() error {
 			order, _ := l.order.Load().(string)
 			requests, err := cluster.ParseLogRequests(order)
 			if err != nil {
@@ -54,7 +59,7 @@ func (l *logs) run(ctx context.Context) error {
 					reports = append(reports, previous[i])
 					continue
 				}
-				page, err := serverlogs.Read(ctx, l.Server, r.Request, l.ctx.Now())
+				page, err := logs.Read(ctx, l.Server, r.Request, l.Server.Now())
 				answer := cluster.LogPage{Page: page}
 				if err != nil {
 					answer.Error = err.Error()
@@ -70,14 +75,14 @@ func (l *logs) run(ctx context.Context) error {
 			}
 			if changed || len(reports) != len(previous) {
 				l.reports.Store(reports)
-				l.replayer.WakeReporter()
+				l.Changed()
 			}
 			return nil
 		})
 		if err != nil {
-			l.log.Warn("cannot read site logs", "error", err)
+			l.Log.Warn("cannot read site logs", "error", err)
 		}
-		if _, err := wait.For(ctx, l.wake, pause); err != nil {
+		if _, err := wait.For(ctx, l.Wake, pause); err != nil {
 			return nil
 		}
 	}

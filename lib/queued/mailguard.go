@@ -2,18 +2,30 @@ package queued
 
 import (
 	"context"
+	"log/slog"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"iwx/lib/cluster"
 	"iwx/lib/cluster/api"
+	"iwx/lib/cluster/pki"
+	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/mail/guard"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/wait"
 )
 
-// relayMailGuard runs a node's mail guard, which relays its questions to the manager.
-func (d *daemonBase) relayMailGuard(ctx context.Context) error {
+// Guard is a node's mail guard, which relays its questions to the manager.
+type Guard struct {
+	Server *local.Server
+	Log    *slog.Logger
+	Creds  *pki.Credentials
+}
+
+// Run answers the mail servers until ctx ends.
+func (g *Guard) Run(ctx context.Context) error {
 	var client *api.Client
 	disconnect := func() {
 		if client != nil {
@@ -22,9 +34,9 @@ func (d *daemonBase) relayMailGuard(ctx context.Context) error {
 		}
 	}
 	defer disconnect()
-	return mailserver.RunGuard(ctx, d.Root, &guard.Service{Now: d.ctx.Now, Log: d.log, Manager: func(ctx context.Context, q *guard.Question) (a *guard.Answer, err error) {
+	return mailserver.RunGuard(ctx, g.Server.Root, &guard.Service{Now: g.Server.Now, Log: g.Log, Manager: func(ctx context.Context, q *guard.Question) (a *guard.Answer, err error) {
 		if client == nil {
-			if client, err = d.ManagerClient(ctx, d.creds, d.ctx.Now); err != nil {
+			if client, err = g.Server.ManagerClient(ctx, g.Creds, g.Server.Now); err != nil {
 				return nil, err
 			}
 		}
@@ -35,21 +47,34 @@ func (d *daemonBase) relayMailGuard(ctx context.Context) error {
 	}})
 }
 
-// watchMailLimits keeps the node's report of nearly reached mail limits and late mail up to date, until ctx ends.
-func (n *nodeDaemon) watchMailLimits(ctx context.Context) error {
+// LoadWatcher reports late mail, and the limits that the mail servers have nearly reached.
+type LoadWatcher struct {
+	Server  *local.Server
+	Changed func() // wakes the node's reporter
+
+	late, limits atomic.Value // mail.Late and []mail.Load
+}
+
+// Extend adds the findings to the node's status.
+func (w *LoadWatcher) Extend(s *cluster.Status) {
+	s.LateMail, _ = w.late.Load().(mail.Late)
+	s.MailLimits, _ = w.limits.Load().([]mail.Load)
+}
+
+// Run keeps the findings up to date until ctx ends.
+func (w *LoadWatcher) Run(ctx context.Context) error {
 	var reported []mail.Load
-	n.lateMail.Store(&mail.Late{})
 	for round := 0; wait.Sleep(ctx, 10*time.Second) == nil; round++ {
-		if before := *n.lateMail.Load(); round%12 == 0 { // Listing the queue costs more than the rest.
-			if late := mailserver.ReadLate(ctx, n.Root, before, n.ctx.Now()); late != before {
-				n.lateMail.Store(&late)
-				n.replayer.WakeReporter()
+		if before, _ := w.late.Load().(mail.Late); round%12 == 0 { // Listing the queue costs more than the rest.
+			if late := mailserver.ReadLate(ctx, w.Server.Root, before, w.Server.Now()); late != before {
+				w.late.Store(late)
+				w.Changed()
 			}
 		}
-		if loads := mailserver.NearLimits(ctx, n.Root, false); !slices.Equal(loads, reported) {
+		if loads := mailserver.NearLimits(ctx, w.Server.Root, false); !slices.Equal(loads, reported) {
 			reported = loads
-			n.mailLimits.Store(&loads)
-			n.replayer.WakeReporter()
+			w.limits.Store(loads)
+			w.Changed()
 		}
 	}
 	return nil

@@ -6,126 +6,67 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/api"
+	"iwx/lib/cluster/replay"
 	"iwx/lib/cluster/standby"
+	"iwx/lib/cluster/standby/mailcopy"
 	"iwx/lib/cluster/standby/stranded"
-	"iwx/lib/cluster/statebackup"
-	"iwx/lib/database"
-	"iwx/lib/desired"
+	"iwx/lib/converge"
+	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/setup"
-	"iwx/lib/ops/takeover"
-	"iwx/lib/snapshot"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
-	"iwx/lib/sys/human"
+	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
 
-// mirror answers a request of the standby, whose node id is id; it implements cluster.Manager's Mirror, which
-// has verified the proof. It saves the standby's public key, and returns a connection for a switch, the
-// databases, or a share. If the request only sends the key, it returns nil, or a refusal during and after a
-// switch: the standby sends it before it copies, to learn whether this manager serves.
-func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.MirrorRequest) (*os.File, error) {
-	if req.Share == stranded.Share {
-		return m.serveMerge(ctx, id)
-	}
-	saved, err := m.Store.Standby(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if saved.Node != id {
-		return nil, cluster.Refuse(cluster.RefusedMalformed, "", "this node is not the standby")
-	}
-	if saved.Recipient != req.Recipient {
-		if _, err := statebackup.Seal(req.Recipient, nil); err != nil || strings.ContainsRune(req.Recipient, ' ') {
-			return nil, cluster.Refuse(cluster.RefusedMalformed, "", "%.80q is not a standby key", req.Recipient)
-		}
-		if err := m.Store.SetStandbyKey(ctx, id, req.Recipient); err != nil {
-			return nil, err
-		}
-		m.log.Info("received the standby's key; backups and recorded changes are now encrypted to it too", "recipient", req.Recipient)
-		m.backupDue.Set()
-	}
-	if req.Switch {
-		return m.yield(ctx, id)
-	}
-	if req.Feed {
-		return m.serveMail()
-	}
-	if req.Share == takeover.UsesShare {
-		return m.serveUses(ctx)
-	}
-	if req.Share == takeover.ReadyShare {
-		return nil, m.checkSwitch(ctx)
-	}
-	if req.Share == takeover.RehearsalShare {
-		return m.rehearse()
-	}
-	if req.Share == desired.CephKeyShare {
-		sealed, err := desired.SealCephKey(m.config.Load().Storage, req.Recipient)
-		if err != nil {
-			return nil, err
-		}
-		return m.converse("the Ceph key", func(conn *os.File) error { _, err := conn.Write(sealed); return err })
-	}
-	if req.Share == "" {
-		if m.switching.Load() || m.ended.Load() != nil {
-			return nil, errSwitching()
-		}
-		return nil, nil
-	}
-	if query, ok := standby.ParseQuery(req.Share); ok {
-		return m.serveChanges(query)
-	}
-	if req.Share == database.Share {
-		return m.servePrimary(ctx)
-	}
-	if source := m.read.Load(); source == nil || !slices.Contains(source.Mirrored(), req.Share) {
-		return nil, cluster.Refuse(cluster.RefusedMalformed, "", "the manager has no files at %.120q for the standby", req.Share)
-	}
+// Copier keeps the standby's copies of files, mail and databases up to date. It idles on other nodes.
+type Copier struct {
+	Server   *local.Server
+	Log      *slog.Logger
+	Client   *api.Client
+	Keeper   *converge.Keeper
+	Replayer *replay.Replayer
 
-	// Refuse while the manager lacks files of sites: rsync would delete the mirror's copy of them.
-	lost, err := snapshot.LostSites(ctx, m.Server)
-	if err != nil {
-		return nil, err
-	}
-	if len(lost) > 0 && req.Share != mailserver.Mailboxes {
-		return nil, cluster.Refuse(cluster.RefusedFailed, "restore them on the manager: iwx-backup restore --all; or copy them back from "+standby.Files(m.config.Load().Standby.Directory, req.Share)+" on the standby",
-			"the manager is missing the files of %s, which the mirror may still have: %s", human.Count(len(lost), "site", "sites"), lost[0].Domain)
-	}
-	priority := standby.Background
-	if m.switching.Load() {
-		priority = standby.Urgent
-	}
-	file, err := standby.Serve(m.ctx, m.Run, filepath.Join("/", m.Root, req.Share), req.Full, priority, m.log) // it outlives the request
-	if err != nil {
-		return nil, cluster.Refuse(cluster.RefusedFailed, fault.HintOf(err), "%s", fault.Message(err))
-	}
-	if stop := m.beforeMailCopy.Load(); stop != nil && req.Share == mailserver.Mailboxes {
-		return m.afterMailStops(*stop, file)
-	}
-	return file, nil
+	mirrored  atomic.Pointer[cluster.MirrorStatus]
+	feedError atomic.Pointer[string] // why new mail is not being copied, or nil
+	survey    lastSurvey
+	checked   lastCheck
 }
 
-// mirrorCheck is how often a node checks whether it is the standby, and a standby asks for changes.
-const mirrorCheck = 2 * time.Second
+// Status returns the state of the copies, or nil unless this node is the standby.
+func (c *Copier) Status() *cluster.MirrorStatus { return c.mirrored.Load() }
 
-// lagReports is how often the standby tells the manager how far the mirror has come between two runs.
-const lagReports = 10 * time.Second
+// report replaces the status, and sends it to the manager.
+func (c *Copier) report(status *cluster.MirrorStatus) {
+	c.mirrored.Store(status)
+	c.Replayer.WakeReporter()
+}
 
-// mirror copies the manager's shares while this node is the standby.
-func (n *nodeDaemon) mirror(ctx context.Context) error {
+const (
+	mirrorCheck     = 2 * time.Second  // how often a node checks whether it is the standby, and a standby asks for changes
+	lagReports      = 10 * time.Second // how often the standby reports its progress between two runs
+	firstCopyReport = 2 * time.Second  // the same during the first copy
+	firstCopyRetry  = 20 * time.Second // after the first copy has failed; the node may still be installing rsync
+)
+
+// CopyFiles copies the manager's shares while this node is the standby.
+func (c *Copier) CopyFiles(ctx context.Context) error {
 	var last time.Time // the end of the last run
 	var key string     // the public one at that time
 	for {
-		spec, recipient := n.awaitMirror(ctx, last, key)
+		spec, recipient := c.awaitMirror(ctx, last, key)
 		if spec == nil {
 			return nil
 		}
@@ -133,65 +74,64 @@ func (n *nodeDaemon) mirror(ctx context.Context) error {
 		if wait.FileAge(modified(standby.RejoinFile(spec.Directory))) < spec.Interval+time.Minute {
 			continue
 		}
-		n.copyShares(ctx, spec, recipient)
-		last, key = n.ctx.Now(), recipient
+		c.copyShares(ctx, spec, recipient)
+		last, key = c.Server.Now(), recipient
 	}
 }
 
 // awaitMirror waits until this node is the standby, and the interval has passed since lastEnd, the end of the
 // last run, or a scan is needed. Meanwhile, it copies the changes. It returns the spec of the mirror and the standby's
 // public key, or nil when ctx ends.
-func (n *nodeDaemon) awaitMirror(ctx context.Context, lastEnd time.Time, lastKey string) (spec *standby.Spec, recipient string) {
+func (c *Copier) awaitMirror(ctx context.Context, lastEnd time.Time, lastKey string) (spec *standby.Spec, recipient string) {
 	var rest time.Duration // after a failure, which the next run reports
 	for wait.Sleep(ctx, mirrorCheck) == nil {
-		if spec = standby.Of(n.keeper.Desired()); spec == nil {
-			n.mirrored.Store(nil)
+		if spec = standby.Of(c.Keeper.Desired()); spec == nil {
+			c.mirrored.Store(nil)
 			continue
 		}
-		recipient, err := standby.Key(n.StandbyKey).Recipient()
+		recipient, err := standby.Key(c.Server.StandbyKey).Recipient()
 		pause := spec.Interval
-		if status := n.mirrored.Load(); status == nil || status.LastFullCopy == 0 {
+		if status := c.mirrored.Load(); status == nil || status.LastFullCopy == 0 {
 			pause = min(pause, firstCopyRetry)
 		}
-		if spec.Directory = filepath.Join("/", n.Root, spec.Directory); err != nil {
+		if spec.Directory = filepath.Join("/", c.Server.Root, spec.Directory); err != nil {
 			continue
 		}
 		if recipient != lastKey { // It has been chosen again, so the last run's results no longer hold.
-			n.mirrored.Store(nil)
-			n.replayer.WakeReporter()
+			c.report(nil)
 			return spec, recipient
 		}
-		if n.ctx.Now().Sub(lastEnd) >= pause {
+		if c.Server.Now().Sub(lastEnd) >= pause {
 			return spec, recipient
 		}
-		n.recheckStandby(ctx, spec, recipient)
+		c.recheckStandby(ctx, spec, recipient)
 		if rest -= mirrorCheck; rest > 0 {
 			continue
 		}
 		took := wait.Stopwatch()
-		scan, err := n.copyChanges(ctx, spec, recipient)
+		scan, err := c.copyChanges(ctx, spec, recipient)
 		if err != nil {
 			rest = min(10*took(), time.Minute)
-		} else if scan && (n.mirrored.Load().Error == "" || n.ctx.Now().Sub(lastEnd) >= time.Minute) {
+		} else if scan && (c.mirrored.Load().Error == "" || c.Server.Now().Sub(lastEnd) >= time.Minute) {
 			return spec, recipient
 		}
 	}
 	return nil, ""
 }
 
-func (n *nodeDaemon) copier(recipient string) *standby.Mirror {
+func (c *Copier) newMirror(recipient string) *standby.Mirror {
 	open := func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
-		return n.withProgress(n.client.Mirror(ctx, recipient, share, full))
+		return c.withProgress(c.Client.Mirror(ctx, recipient, share, full))
 	}
 	express := func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
-		return n.client.Express(ctx, recipient, share, full)
+		return c.Client.Express(ctx, recipient, share, full)
 	}
-	return &standby.Mirror{Priority: standby.Background, Now: n.ctx.Now, Log: n.log, Open: open, OpenExpress: express, Follows: true}
+	return &standby.Mirror{Priority: standby.Background, Now: c.Server.Now, Log: c.Log, Open: open, OpenExpress: express, Follows: true}
 }
 
 // copyChanges calls standby.Mirror.Follow, and updates the node's status.
-func (n *nodeDaemon) copyChanges(ctx context.Context, spec *standby.Spec, recipient string) (scan bool, err error) {
-	last := n.mirrored.Load()
+func (c *Copier) copyChanges(ctx context.Context, spec *standby.Spec, recipient string) (scan bool, err error) {
+	last := c.mirrored.Load()
 	if last == nil || last.LastFullCopy == 0 {
 		return false, nil
 	}
@@ -200,28 +140,28 @@ func (n *nodeDaemon) copyChanges(ctx context.Context, spec *standby.Spec, recipi
 		return false, err
 	}
 	defer lock.Close()
-	scan, err = n.copier(recipient).Follow(ctx, spec)
+	scan, err = c.newMirror(recipient).Follow(ctx, spec)
 	status := *last
 	describeMirror(&status, spec)
-	n.mirrored.Store(&status)
+	c.mirrored.Store(&status)
 	if step := lagReports.Milliseconds(); status.LastFullCopy/step != last.LastFullCopy/step {
-		n.replayer.WakeReporter()
+		c.Replayer.WakeReporter()
 	}
 	return scan, err
 }
 
 // copyShares makes one run of the mirror: it sends the standby's public key (recipient) to the manager,
 // copies the shares, and checks the replica of the databases. It puts the result into the node's status.
-func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipient string) {
-	status := cluster.MirrorStatus{Since: n.ctx.Now().UnixMilli()}
-	if last := n.mirrored.Load(); last != nil {
+func (c *Copier) copyShares(ctx context.Context, spec *standby.Spec, recipient string) {
+	status := cluster.MirrorStatus{Since: c.Server.Now().UnixMilli()}
+	if last := c.mirrored.Load(); last != nil {
 		status.Since, status.Replica, status.Lacks = last.Since, last.Replica, last.Lacks
 	}
 	state := describeMirror(&status, spec)
 	status.Interval = (state.Took + spec.Interval).Milliseconds() // This run may scan.
-	n.mirrored.Store(&status)                                     // the first run may take hours
+	c.mirrored.Store(&status)                                     // the first run may take hours
 	result := status
-	err := n.tryLogged(ctx, "cannot copy the manager's files", func(ctx context.Context) error {
+	err := daemon.Try(ctx, c.Log, "cannot copy the manager's files", func(ctx context.Context) error {
 		lock, err := standby.Lock(spec.Directory)
 		if errors.Is(err, flock.ErrTaken) {
 			return nil // a promotion copies
@@ -233,13 +173,13 @@ func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipie
 		if !setup.IsMissing(standby.RejoinFile(spec.Directory)) {
 			return errors.New("this server's own files have not been merged yet; run there: iwx-standby rejoin")
 		}
-		if _, err := n.client.Mirror(ctx, recipient, "", false); err != nil {
+		if _, err := c.Client.Mirror(ctx, recipient, "", false); err != nil {
 			return err
 		}
-		_, err = n.copier(recipient).Run(ctx, spec)
-		n.checkStandby(ctx, spec, recipient, true, &result)
+		_, err = c.newMirror(recipient).Run(ctx, spec)
+		c.checkStandby(ctx, spec, recipient, true, &result)
 		if err == nil { // Catch up before the report, or a slow run would end as an old mirror.
-			_, _ = n.copier(recipient).Follow(ctx, spec)
+			_, _ = c.newMirror(recipient).Follow(ctx, spec)
 		}
 		if hint := fault.HintOf(err); hint != "" { // the log and the status have no field for a hint
 			err = fmt.Errorf("%w; %s", err, strings.ReplaceAll(hint, "\n", "; "))
@@ -253,8 +193,7 @@ func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipie
 		result.Error = strings.ReplaceAll(fault.Message(err), "\n", "; ")
 	}
 	describeMirror(&result, spec)
-	n.mirrored.Store(&result)
-	n.replayer.WakeReporter()
+	c.report(&result)
 }
 
 // describeMirror adds the saved state of the mirror to status, and returns it.
@@ -277,4 +216,73 @@ func modified(file string) time.Time {
 		return time.Time{}
 	}
 	return info.ModTime()
+}
+
+// firstCopy is a connection of the mirror that reports to the manager how much it has received.
+type firstCopy struct {
+	io.ReadWriteCloser
+	copier   *Copier
+	status   cluster.MirrorStatus
+	reported func() time.Duration
+}
+
+// withProgress makes a connection report its progress, if the mirror has never been complete.
+func (c *Copier) withProgress(conn io.ReadWriteCloser, err error) (io.ReadWriteCloser, error) {
+	status := c.mirrored.Load()
+	if err != nil || conn == nil || status == nil || status.LastFullCopy != 0 {
+		return conn, err
+	}
+	return &firstCopy{conn, c, *status, wait.Stopwatch()}, nil
+}
+
+func (f *firstCopy) Read(p []byte) (int, error) {
+	n, err := f.ReadWriteCloser.Read(p)
+	f.status.Received += int64(n)
+	if n > 0 && f.reported() >= firstCopyReport {
+		status := f.status
+		f.copier.report(&status)
+		f.reported = wait.Stopwatch()
+	}
+	return n, err
+}
+
+// CopyNewMail keeps a second copy of new mail while this node is the standby and has a mirror of the mailboxes.
+func (c *Copier) CopyNewMail(ctx context.Context) error {
+	mirror := func() string {
+		if spec := standby.Of(c.Keeper.Desired()); spec != nil && slices.Contains(spec.Shares, mailserver.Mailboxes) {
+			return filepath.Join("/", c.Server.Root, spec.Directory)
+		}
+		return ""
+	}
+	tries := wait.Backoff{First: time.Second, Max: 30 * time.Second}
+	for wait.Sleep(ctx, mirrorCheck) == nil {
+		dir := mirror()
+		if dir == "" {
+			continue
+		}
+		state, err := standby.ReadState(dir)
+		recipient, noKey := standby.Key(c.Server.StandbyKey).Recipient()
+		if err != nil || noKey != nil || state.LastFullCopy.IsZero() {
+			continue
+		}
+		err = panics.Try(c.Log, "the copy of new mail", func() error {
+			conn, err := c.Client.Feed(ctx, recipient)
+			if err != nil {
+				return err
+			}
+			defer conn.Close()
+			defer context.AfterFunc(ctx, func() { conn.Close() })()
+			return mailcopy.SpoolOf(dir).Receive(conn, state.AsOf().Add(-stranded.Margin), func() {
+				tries.Reset()
+				if c.feedError.Store(nil); mirror() != dir {
+					conn.Close()
+				}
+			})
+		})
+		if text := fault.Message(err); cluster.ReasonOf(err) != cluster.RefusedMalformed && mirror() == dir { // else the manager's version has no such copy
+			c.feedError.Store(&text)
+		}
+		_ = wait.Sleep(ctx, tries.Failed(0))
+	}
+	return nil
 }

@@ -5,29 +5,24 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/netip"
-	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/api"
+	"iwx/lib/cluster/channel"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/replay"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
 	"iwx/lib/desired"
 	"iwx/lib/lb/pulse"
-	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/node/maintenance"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
-	"iwx/lib/site"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -37,7 +32,7 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// nodeDaemon is the daemon of a node.
+// nodeDaemon is the daemon of a node. It holds the parts that take orders or add to the node's status.
 type nodeDaemon struct {
 	*daemonBase
 	client    *api.Client
@@ -45,24 +40,19 @@ type nodeDaemon struct {
 	replayer  *replay.Replayer
 	fetcher   *replay.Fetcher
 	reporter  *replay.Reporter
-	mounts    *nfs.Watcher
+	facts     *FactWatcher
 	pulse     *pulse.Watcher
-	sites     *inspection
-	exit      *leaving
-	pathTests *pathTests
-	jobs      *cronJobs
-	logs      *logs
-	channel   *nodeChannel
-	traffic   *traffic
-	facts     *changingFacts
-	mirrored  atomic.Pointer[cluster.MirrorStatus] // nil unless this node is the standby
-	feedError atomic.Pointer[string]               // why the standby gets no copy of new mail; nil: it does
-	survey    lastSurvey
-	checked   lastCheck
-	sentry    *sentry
-
-	lateMail   atomic.Pointer[mail.Late]
-	mailLimits atomic.Pointer[[]mail.Load] // see watchMailLimits
+	sites     *SiteWatcher
+	departure *Departure
+	pathTests *Participant
+	logs      *Responder
+	jobs      *CronJobs
+	link      *Link
+	traffic   *TrafficCounter
+	mailLoad  *LoadWatcher
+	copier    *Copier
+	sentry    *Sentry
+	serving   bool // false with --once, which opens no channel
 }
 
 // closingRunner runs commands, and has to be closed.
@@ -75,10 +65,10 @@ type closingRunner interface {
 func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 	n := &nodeDaemon{daemonBase: d}
 	var err error
-	if n.client, err = d.ManagerClient(c, d.creds, c.Now); err != nil {
+	if n.client, err = d.ManagerClient(c, d.certificate.Creds, c.Now); err != nil {
 		return nil, err
 	}
-	d.turns.ask = n.client.Reload
+	d.reloader.Turns.Ask = n.client.Reload
 	if n.runner, err = d.newRunner(); err != nil {
 		return nil, err
 	}
@@ -88,13 +78,11 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 	}
 	id := d.Identity
 	instance := pki.NewID()
-	program, _ := os.Executable() // without it, commands find the tools in the usual directories only
-	resolver := &resolver{root: d.Root, node: id.Name, program: program}
 	n.replayer = (&replay.Replayer{
-		Journal: d.Store.Journal(id), Runner: n.runner, Spec: resolver.spec,
+		Journal: d.Store.Journal(id), Runner: n.runner, Spec: d.resolver().Spec,
 		Node: id.NodeID, Start: id.Start, Boot: facts.BootID, Version: suite.Version,
 		Interval: func() time.Duration {
-			return wait.Jitter(d.config.Load().Queue.RetryInterval)
+			return wait.Jitter(d.LatestConfig().Queue.RetryInterval)
 		},
 		Now: c.Now, Alive: d.watchdog.Worker("replay", stuckAfter).Alive, Log: d.log,
 	}).Init()
@@ -103,39 +91,37 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 		Verify: func(p queue.Position, sig []byte) error {
 			return pki.VerifyHead(id.LogKey, cluster.Head(id.ClusterID, p), sig)
 		},
-		PollWait: func() time.Duration { return d.config.Load().Queue.PollWait },
+		PollWait: func() time.Duration { return d.LatestConfig().Queue.PollWait },
 		Now:      c.Now, Log: d.log,
 	}
-	n.facts = &changingFacts{root: d.Root, log: d.log, changed: wait.NewSignal()}
-	if id.Address.IsValid() {
-		n.facts.given = []netip.Addr{id.Address}
-	}
-	n.facts.read()
-	n.mounts = desired.NewWatcher(d.Store, c.Now, d.log)
+	s, log, changed := d.Server, d.log, n.replayer.WakeReporter
+	n.facts = WatchFacts(d.Root, id.Address, log)
 	n.mounts.OnStale = d.keeper.Retry
-	n.channel = &nodeChannel{node: n, instance: instance, answered: wait.NewSignal()}
+	n.link = NewLink(channel.Node{TLS: pki.NodeChannel(id.LogKey, d.certificate.Creds), Log: log},
+		func(ctx context.Context) (io.ReadWriteCloser, error) { return n.client.Channel(ctx, instance) })
 	n.fetcher.Epoch = func(epoch uint64) {
 		n.mounts.SetEpoch(epoch)
-		n.channel.heard(epoch)
+		n.link.Heard(epoch)
 	}
-	n.pulse = n.newPulse(instance)
+	n.pulse = NodePulse(s, d.keeper, n.client, instance)
+	n.pulse.Log, n.pulse.Alive, n.pulse.SelfTest = log, d.watchdog.Worker("pulse", stuckAfter).Alive, d.selfTest.Latest
 	n.reporter = &replay.Reporter{
 		Manager: n.client, Replayer: n.replayer, Profile: d.keeper, Mounts: n.mounts, Facts: n.facts, Instance: instance, Log: d.log,
 	}
-	n.sites = &inspection{nodeDaemon: n, wake: wait.NewSignal(), inspector: &desired.Inspector{
-		Server: d.Server, Now: c.Now, Done: func() uint64 { return n.replayer.Status().Done },
-	}}
-	n.sites.report.Store(&site.Report{})
-	n.exit = &leaving{node: n, ordered: make(chan struct{})}
-	n.pathTests = &pathTests{node: n, wake: wait.NewSignal()}
-	n.logs = &logs{nodeDaemon: n, wake: wait.NewSignal()}
-	n.traffic = &traffic{daemonBase: d, to: func() uint64 { return n.replayer.Status().Epoch }, send: func(ctx context.Context, req *cluster.TrafficRequest) error {
+	n.sites = (&SiteWatcher{Server: s, Log: log, Replayer: n.replayer, Mounts: n.mounts.Health}).Init()
+	n.pathTests = &Participant{Sandboxed: s.Sandboxed(), Log: log, Changed: changed, Wake: wait.NewSignal()}
+	n.logs = &Responder{Server: s, Log: log, Changed: changed, Wake: wait.NewSignal()}
+	n.traffic = &TrafficCounter{Server: s, To: func() uint64 { return n.replayer.Status().Epoch }, Send: func(ctx context.Context, req *cluster.TrafficRequest) error {
 		req.Instance = instance
 		return n.client.Traffic(ctx, req)
 	}}
-	n.sentry = n.newSentry()
+	n.departure = &Departure{Server: s, Log: log, Client: n.client, Keeper: d.keeper, Replayer: n.replayer, Reporter: n.reporter,
+		CountRequests: n.traffic.Count, Ordered: make(chan struct{})}
+	n.mailLoad = &LoadWatcher{Server: s, Changed: changed}
+	n.copier = &Copier{Server: s, Log: log, Client: n.client, Keeper: d.keeper, Replayer: n.replayer}
+	n.sentry = (&Sentry{Server: s, Log: log, Keeper: d.keeper, Changed: changed}).Init()
 	n.reporter.Extend = n.extend
-	if n.jobs, err = d.newJobs(func() bool { return n.hasBaseline() && converge.WorstMount(n.mounts.Health()) == nil }); err != nil {
+	if n.jobs, err = NewCronJobs(s, log, func() bool { return n.hasBaseline() && converge.WorstMount(n.mounts.Health()) == nil }); err != nil {
 		return nil, err
 	}
 
@@ -147,39 +133,29 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 	n.handle(contact.Orders)
 	n.fetcher.Handle = func(orders cluster.Orders) {
 		n.handle(orders)
-		n.pathTests.handle(orders)
-		n.logs.handle(orders)
+		n.pathTests.Handle(orders)
+		n.logs.Handle(orders)
 	}
 	return n, nil
 }
 
 // handle acts on the manager's orders to leave, to check the sites, and to replace the key.
 func (n *nodeDaemon) handle(orders cluster.Orders) {
-	n.exit.handle(orders)
-	n.sites.handle(orders)
-
-	// The order names the key to replace, so it has no effect once this server has another one.
-	n.oldKey.Store(&orders.Rekey)
-	if n.isOld(n.creds.Leaf()) {
-		n.renewal.Set()
-	}
+	n.departure.Handle(orders)
+	n.sites.Handle(orders)
+	n.certificate.Handle(orders)
 }
 
 // extend adds the reports of the daemon's parts to the node's status. It implements replay.Reporter's Extend.
 func (n *nodeDaemon) extend(s *cluster.Status) {
-	n.exit.extend(s)
-	n.sites.extend(s)
-	n.pathTests.extend(s)
-	n.logs.extend(s)
-	n.channel.extend(s)
-	s.Mirror, s.Full, s.Failover = n.mirrored.Load(), n.FullDisks(), n.sentry.current()
+	n.departure.Extend(s)
+	n.sites.Extend(s)
+	n.pathTests.Extend(s)
+	n.logs.Extend(s)
+	n.mailLoad.Extend(s)
+	s.Channel = n.serving
+	s.Mirror, s.Full, s.Failover = n.copier.Status(), n.FullDisks(), n.sentry.Report()
 	s.Reboot, s.OpenProxy = maintenance.Report(n.Paths), mailserver.ProxyIsOpen(n.Root)
-	if late := n.lateMail.Load(); late != nil {
-		s.LateMail = *late
-	}
-	if loads := n.mailLimits.Load(); loads != nil {
-		s.MailLimits = *loads
-	}
 	if count := n.panics.Count(); count.Panics > 0 {
 		s.Panics = &count
 	}
@@ -200,6 +176,10 @@ func (d *daemonBase) newRunner() (closingRunner, error) {
 	return attempt.NewChild(d.Attempts, shim)
 }
 
+// nodeGrace is the time that the goroutines of a node's daemon have to end. A goroutine that reads the share
+// of a lost manager hangs, and in a promotion visitors wait for the standby's daemon to end.
+const nodeGrace = 3 * time.Second
+
 // serve replays until the context ends, or the node has left its cluster.
 func (n *nodeDaemon) serve() error {
 	// The steps of a command follow each other. With more threads, waking them takes a fifth of the processor time.
@@ -208,41 +188,10 @@ func (n *nodeDaemon) serve() error {
 		"manager", n.Identity.Manager, "mode", n.runner.Mode())
 	daemon.Ready()
 	n.fetcher.Jobs = n.jobs // not with --once: a lease has to be renewed
-	n.channel.serving.Store(true)
-	err := n.run(
-		daemon.Member{Name: "replay", Run: n.replayer.Run},
-		daemon.Member{Name: "fetch", Run: n.fetcher.Run},
-		daemon.Member{Name: "report", Run: n.reporter.Run},
-		daemon.Member{Name: "mounts", Run: n.mounts.Run},
-		daemon.Member{Name: "self-test", Run: func(ctx context.Context) error { return n.testSelf(ctx, n.mounts.Health) }},
-		daemon.Member{Name: "pulse", Run: n.pulse.Run},
-		daemon.Member{Name: "sites", Run: n.sites.run},
-		daemon.Member{Name: "readiness", Run: func(ctx context.Context) error { return n.reportReadiness(ctx, n.mounts.Health, n.hasBaseline) }},
-		daemon.Member{Name: "wake", Run: n.wake},
-		daemon.Member{Name: "tell", Run: n.showStatus},
-		daemon.Member{Name: "path tests", Run: n.pathTests.run},
-		daemon.Member{Name: "jobs", Run: n.jobs.run},
-		daemon.Member{Name: "channel", Run: n.channel.run},
-		daemon.Member{Name: "logs", Run: n.logs.run},
-		daemon.Member{Name: "mail guard", Run: n.relayMailGuard},
-		daemon.Member{Name: "mail limits", Run: n.watchMailLimits},
-		daemon.Member{Name: "traffic", Run: func(ctx context.Context) error {
-			if n.replayer.WaitLoaded(ctx) != nil { // then it knows the epoch
-				return nil
-			}
-			return n.traffic.run(ctx)
-		}},
-		daemon.Member{Name: "facts", Run: n.facts.run},
-		daemon.Member{Name: "mirror", Run: n.mirror},
-		daemon.Member{Name: "replica", Run: n.resumeReplica},
-		daemon.Member{Name: "new mail", Run: n.copyNewMail},
-		daemon.Member{Name: "failover", Run: n.sentry.run},
-		daemon.Member{Name: "fence test", Run: n.sentry.testFence},
-		daemon.Member{Name: "alerts", Run: n.alerts().run},
-		daemon.Member{Name: "leave", Run: n.exit.run},
-	)
-	if errors.Is(err, errLeft) {
-		return n.exit.undoSetup()
+	n.serving = true
+	err := daemon.RunWithin(n.ctx, n.log, nodeGrace, n.duties()...)
+	if errors.Is(err, ErrLeft) {
+		return n.departure.UndoSetup(n.ctx)
 	}
 	return err
 }
@@ -256,7 +205,7 @@ func (n *nodeDaemon) wake(ctx context.Context) error {
 			return nil
 		case <-n.waker.C:
 			n.keeper.Retry()
-			n.tryLogged(ctx, "cannot read this server's certificate", n.readCertificate)
+			daemon.Try(ctx, n.log, "cannot read this server's certificate", n.certificate.Reload)
 			if id, err := n.Store.Identity(ctx); err == nil {
 				n.client.SetManagers(id.ManagerAddresses())
 			}
@@ -324,11 +273,11 @@ func (n *nodeDaemon) once(c context.Context) error {
 	}()
 	err := n.fetcher.Once(ctx)
 	select {
-	case <-n.exit.ordered:
-		err = n.exit.leave(ctx)
+	case <-n.departure.Ordered:
+		err = n.departure.Leave(ctx)
 		cancel()
 		if err = errors.Join(err, <-replayed); err == nil {
-			err = n.exit.undoSetup()
+			err = n.departure.UndoSetup(n.ctx)
 		}
 		return err
 	default:
@@ -337,23 +286,21 @@ func (n *nodeDaemon) once(c context.Context) error {
 		cancel()
 		return errors.Join(err, <-replayed)
 	}
-	var renewErr error // does not stop the rest: the old certificate is still valid
-	if leaf := n.creds.Leaf(); n.isOld(leaf) || n.ctx.Now().After(pki.RenewAt(leaf, 0)) {
-		renewErr = n.tryLogged(ctx, "cannot renew the certificate", n.renewNow)
-	}
+	// A failure does not stop the rest, since the old certificate is still valid.
+	renewErr := daemon.Try(ctx, n.log, "cannot renew the certificate", n.certificate.Once)
 	n.keeper.Once(ctx)
 	n.mounts.Once(ctx)
 	if err := <-replayed; err != nil {
 		return err
 	}
-	if err := n.limiter().Finish(ctx, desired.AfterInterval); err != nil {
+	if err := n.reloader.Limiter().Finish(ctx, desired.AfterInterval); err != nil {
 		return err
 	}
-	n.sites.once(ctx)
+	n.sites.Once(ctx)
 	if err := n.reporter.Once(ctx); err != nil {
 		return err
 	}
-	_ = n.tryLogged(ctx, "cannot count site requests", n.traffic.once) // the next run does
+	_ = daemon.Try(ctx, n.log, "cannot count site requests", n.traffic.Count) // the next run does
 	if err := queueError(n.replayer.Status()); err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package queued
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -16,46 +17,49 @@ import (
 // pathTestWait is the time in which the node waits for the manager's packets, which are repeated.
 const pathTestWait = 3 * time.Second
 
-// pathTests takes part in the manager's path tests, one after the other.
-type pathTests struct {
-	node   *nodeDaemon
+// Participant takes part in the manager's path tests, one after the other.
+type Participant struct {
+	Sandboxed bool
+	Log       *slog.Logger
+	Changed   func() // wakes the node's reporter
+	Wake      wait.Signal
+
 	order  atomic.Pointer[string] // the last one received
-	wake   wait.Signal
 	report atomic.Pointer[cluster.PathTestReport]
 }
 
-// handle handles an order. It does not wait for the path test.
-func (t *pathTests) handle(orders cluster.Orders) {
-	t.order.Store(&orders.PathTest)
-	t.wake.Set()
+// Handle handles an order. It does not wait for the path test.
+func (p *Participant) Handle(orders cluster.Orders) {
+	p.order.Store(&orders.PathTest)
+	p.Wake.Set()
 }
 
-// extend adds the report about the last path test to the node's status.
-func (t *pathTests) extend(s *cluster.Status) { s.PathTest = t.report.Load() }
+// Extend adds the report about the last path test to the node's status.
+func (p *Participant) Extend(s *cluster.Status) { s.PathTest = p.report.Load() }
 
-// run answers each new path test that the manager orders, until ctx ends: it waits for the manager's test
+// Run answers each new path test that the manager orders, until ctx ends: it waits for the manager's test
 // packets, and puts the result into the node's status.
-func (t *pathTests) run(ctx context.Context) error {
+func (p *Participant) Run(ctx context.Context) error {
 	lastOrder := ""
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-t.wake:
+		case <-p.Wake:
 		}
-		order := *t.order.Load()
+		order := *p.order.Load()
 		if order == "" || order == lastOrder {
 			continue
 		}
 		lastOrder = order
 		report := &cluster.PathTestReport{}
-		err := panics.Try(t.node.log, "path test", func() error {
+		err := panics.Try(p.Log, "path test", func() error {
 			pathTest, err := cluster.ParsePathTest(order)
 			if err != nil {
 				return err
 			}
 			report.Nonce = pathTest.Nonce
-			if t.node.Sandboxed() {
+			if p.Sandboxed {
 				return fmt.Errorf("the network is not tested with --root")
 			}
 			limited, cancel := context.WithTimeout(ctx, pathTestWait)
@@ -64,9 +68,9 @@ func (t *pathTests) run(ctx context.Context) error {
 		})
 		if err != nil {
 			report.Error = fault.Message(err)
-			t.node.log.Warn("cannot take part in a network test", "error", err)
+			p.Log.Warn("cannot take part in a network test", "error", err)
 		}
-		t.report.Store(report)
-		t.node.replayer.WakeReporter()
+		p.report.Store(report)
+		p.Changed()
 	}
 }

@@ -2,26 +2,33 @@ package queued
 
 import (
 	"context"
+	"log/slog"
 	"reflect"
 	"sync"
 	"time"
 
+	"iwx/lib/cluster"
 	"iwx/lib/lb"
+	"iwx/lib/local"
 	"iwx/lib/ops/balancer/control"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/wait"
 )
 
-// Times of pools.
+// Times of RollingPools.
 const (
 	askEvery = 200 * time.Millisecond // asks iwx-lb daemon, while there is a rolling entry
 	staleAt  = 2 * time.Second        // an older report is ignored
 	idleAt   = 15 * time.Second       // after that time without an answer, nodes are not drained
 )
 
-// pools implements cluster.Balancer for rolling entries. It has the last report of iwx-lb daemon,
-// and asks that only while there is a rolling entry.
-type pools struct {
-	manager    *managerDaemon
+// RollingPools tells a rolling entry which nodes are drained. It implements cluster.Balancer.
+type RollingPools struct {
+	Server   *local.Server
+	Log      *slog.Logger
+	Rules    *cluster.Manager
+	Watchdog *daemon.Watchdog
+
 	mu         sync.Mutex
 	report     lb.Report
 	reportedAt time.Time // of the report; zero: none since asking began
@@ -30,22 +37,22 @@ type pools struct {
 }
 
 // Limit implements cluster.Balancer.
-func (p *pools) Limit() time.Duration { return p.manager.config.Load().Queue.DrainLimit }
+func (p *RollingPools) Limit() time.Duration { return p.Server.LatestConfig().Queue.DrainLimit }
 
 // Poke implements cluster.Balancer.
-func (p *pools) Poke() { p.manager.PokeBalance() }
+func (p *RollingPools) Poke() { p.Server.PokeBalance() }
 
 // Participation returns each node's part in load balancing, by the last report of iwx-lb daemon; it implements
 // cluster.Balancer. The bool is false while that is unknown. After idleAt without a report, it returns true
 // and no nodes, so that the rolling entry goes on without draining.
-func (p *pools) Participation(ctx context.Context) (map[string]lb.Participation, bool, error) {
-	setup, err := p.manager.Store.Balancing(ctx)
+func (p *RollingPools) Participation(ctx context.Context) (map[string]lb.Participation, bool, error) {
+	setup, err := p.Server.Store.Balancing(ctx)
 	if err != nil || len(setup.Policies) == 0 {
 		return nil, err == nil, err
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	now := p.manager.ctx.Now()
+	now := p.Server.Now()
 	if !p.reportedAt.IsZero() && now.Sub(p.reportedAt) < staleAt {
 		p.warned = false
 		return setup.Participation(&p.report), true, nil
@@ -53,29 +60,29 @@ func (p *pools) Participation(ctx context.Context) (map[string]lb.Participation,
 	idle := !p.since.IsZero() && now.Sub(p.since) >= idleAt
 	if idle && !p.warned {
 		p.warned = true
-		p.manager.log.Warn("iwx-lb daemon is not responding; nodes will not be drained before their turn", "since", p.since)
+		p.Log.Warn("iwx-lb daemon is not responding; nodes will not be drained before their turn", "since", p.since)
 	}
 	return nil, idle, nil
 }
 
-// run polls iwx-lb daemon while there is a rolling entry, until ctx ends. It refreshes the manager's rules
+// Run polls iwx-lb daemon while there is a rolling entry, until ctx ends. It refreshes the manager's rules
 // when the report changes, so that the entry goes on as soon as a node is drained.
-func (p *pools) run(ctx context.Context) error {
-	worker := p.manager.watchdog.Worker("pools", stuckAfter)
+func (p *RollingPools) Run(ctx context.Context) error {
+	worker := p.Watchdog.Worker("pools", 30*time.Second)
 	var refreshed time.Time
 	for wait.Sleep(ctx, askEvery) == nil {
 		worker.Alive()
-		if !p.manager.rules.Rolling() {
+		if !p.Rules.Rolling() {
 			p.mu.Lock()
 			p.reportedAt, p.since = time.Time{}, time.Time{}
 			p.mu.Unlock()
 			continue
 		}
 		// Refresh now and then without a change too: a time limit may be over.
-		_ = p.manager.tryLogged(ctx, "cannot advance the rolling entry", func(ctx context.Context) error {
-			if now := p.manager.ctx.Now(); p.ask(ctx, now) || now.Sub(refreshed) >= pollEvery {
+		_ = daemon.Try(ctx, p.Log, "cannot advance the rolling entry", func(ctx context.Context) error {
+			if now := p.Server.Now(); p.ask(ctx, now) || now.Sub(refreshed) >= time.Second {
 				refreshed = now
-				return p.manager.rules.Refresh(ctx)
+				return p.Rules.Refresh(ctx)
 			}
 			return nil
 		})
@@ -85,10 +92,10 @@ func (p *pools) run(ctx context.Context) error {
 
 // ask gets a report from iwx-lb daemon and saves it. It returns true if it is the first report, or its
 // services have changed.
-func (p *pools) ask(ctx context.Context, now time.Time) bool {
+func (p *RollingPools) ask(ctx context.Context, now time.Time) bool {
 	ctx, cancel := context.WithTimeout(ctx, staleAt)
 	defer cancel()
-	report, err := control.Status(ctx, p.manager.Balance)
+	report, err := control.Status(ctx, p.Server.Balance)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.since.IsZero() {

@@ -4,36 +4,37 @@ import (
 	"context"
 	"log/slog"
 	"maps"
-	"net/netip"
-	"reflect"
-	"sync/atomic"
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/api"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/health"
 	"iwx/lib/lb/pulse"
+	"iwx/lib/local"
+	"iwx/lib/ops/balancer/control"
 	"iwx/lib/site/selftest"
 	"iwx/lib/site/unit"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
 
-// newPulse returns the watcher that sends the state of this node's listening sockets to the
-// manager.
-func (n *nodeDaemon) newPulse(instance string) *pulse.Watcher {
+// NodePulse returns the watcher that sends the state of a node's listening sockets to the manager. The caller sets its
+// Log, Alive and SelfTest.
+func NodePulse(s *local.Server, keeper *converge.Keeper, manager *api.Client, instance string) *pulse.Watcher {
 	var version string
 	var watch pulse.Watch // the sockets in the profile of that version
 	return &pulse.Watcher{
-		Now: n.ctx.Now, Log: n.log, Alive: n.watchdog.Worker("pulse", stuckAfter).Alive,
+		Now: s.Now,
 		Watch: func(ctx context.Context) (pulse.Watch, error) {
-			if version != "" && version == n.keeper.Version() {
+			if version != "" && version == keeper.Version() {
 				return watch, nil
 			}
-			saved, err := n.Store.Profile().Load(ctx)
+			saved, err := s.Store.Profile().Load(ctx)
 			if err != nil {
 				return pulse.Watch{}, err
 			}
@@ -45,50 +46,68 @@ func (n *nodeDaemon) newPulse(instance string) *pulse.Watcher {
 			version, watch = saved.Desired.Version, watched
 			return watch, nil
 		},
-		Broken:   func() map[string]string { return desired.WhyBroken(n.Root) },
-		Drained:  endpoint.Files(n.Health).Drained,
-		Busy:     unit.On(n.Root, nil).BusySites,
-		SelfTest: n.selfTests.latest.Load,
+		Broken:  func() map[string]string { return desired.WhyBroken(s.Root) },
+		Drained: endpoint.Files(s.Health).Drained,
+		Busy:    unit.On(s.Root, nil).BusySites,
 		Report: func(ctx context.Context, p health.Pulse) error {
-			answer, err := n.client.Pulse(ctx, &cluster.PulseRequest{Instance: instance, Pulse: p})
+			answer, err := manager.Pulse(ctx, &cluster.PulseRequest{Instance: instance, Pulse: p})
 			if err == nil {
-				selftest.SaveOut(n.Paths, answer.Out)
+				selftest.SaveOut(s.Paths, answer.Out)
 			}
 			return err
 		},
 	}
 }
 
-// readinessEvery is the interval of reportReadiness.
-const readinessEvery = time.Second
+// ForwardPulse returns the manager's handler for pulses, which passes them on to iwx-lb daemon if that runs. A pulse may
+// get lost, since the node repeats it within seconds.
+func ForwardPulse(paths host.Paths, log *slog.Logger) func(context.Context, string, health.Pulse) cluster.PulseAnswer {
+	return func(ctx context.Context, id string, p health.Pulse) cluster.PulseAnswer {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		out, err := control.SendPulse(ctx, paths.Balance, control.Pulse{Server: id, Pulse: p})
+		if err != nil && fault.CodeOf(err) != fault.Busy {
+			log.Warn("cannot forward a node's report of its listening sockets", "node", id, "error", err)
+		}
+		return cluster.PulseAnswer{Out: out}
+	}
+}
 
-// reportReadiness calls saveReadiness every second until ctx ends, and logs when the result changes.
-// hasBaseline reports whether the node has replayed the baseline; it is nil on the manager.
-func (d *daemonBase) reportReadiness(ctx context.Context, mounts func() []converge.MountHealth, hasBaseline func() bool) error {
+// Readiness tells the health endpoint whether this server may take traffic.
+type Readiness struct {
+	Server      *local.Server
+	Log         *slog.Logger
+	Keeper      *converge.Keeper
+	Mounts      func() []converge.MountHealth
+	HasBaseline func() bool // whether the node has replayed the baseline; nil on the manager
+}
+
+// Run updates the endpoint every second until ctx ends, and logs when the result changes.
+func (r *Readiness) Run(ctx context.Context) error {
 	lastLogged := ""
 	for {
-		began := d.ctx.Now()
+		began := r.Server.Now()
 		var readiness endpoint.Readiness
-		err := panics.Try(d.log, "readiness check", func() (err error) { readiness, err = d.saveReadiness(mounts, hasBaseline); return err })
-		took := d.ctx.Now().Sub(began)
+		err := panics.Try(r.Log, "readiness check", func() (err error) { readiness, err = r.save(); return err })
+		took := r.Server.Now().Sub(began)
 		switch {
 		case err != nil && err.Error() != lastLogged:
 			lastLogged = err.Error()
-			d.log.Error("cannot update the health endpoint", "error", err)
+			r.Log.Error("cannot update the health endpoint", "error", err)
 		case err == nil && readiness.Reason != lastLogged:
 			lastLogged = readiness.Reason
-			d.log.Info("updated the health endpoint", "unready", lastLogged)
+			r.Log.Info("updated the health endpoint", "unready", lastLogged)
 		}
-		if wait.Sleep(ctx, wait.PollInterval(readinessEvery, took)) != nil {
+		if wait.Sleep(ctx, wait.PollInterval(time.Second, took)) != nil {
 			return nil
 		}
 	}
 }
 
-// saveReadiness decides whether this server may take traffic, by its profile, its mounts and the baseline,
+// save decides whether this server may take traffic, by its profile, its mounts and the baseline,
 // and writes that to the file of the health endpoint. Without an endpoint it does nothing.
-func (d *daemonBase) saveReadiness(mounts func() []converge.MountHealth, hasBaseline func() bool) (readiness endpoint.Readiness, err error) {
-	files := endpoint.Files(d.Health)
+func (r *Readiness) save() (readiness endpoint.Readiness, err error) {
+	files := endpoint.Files(r.Server.Health)
 	if !files.Wanted() {
 		return readiness, nil
 	}
@@ -97,62 +116,14 @@ func (d *daemonBase) saveReadiness(mounts func() []converge.MountHealth, hasBase
 		return readiness, err
 	}
 	var baseline *cluster.Progress
-	if hasBaseline != nil && !hasBaseline() {
+	if r.HasBaseline != nil && !r.HasBaseline() {
 		baseline = &cluster.Progress{}
 	}
-	status := d.keeper.Status()
-	eligibility := desired.Eligible(d.keeper.Desired(), &status, mounts(), baseline)
+	status := r.Keeper.Status()
+	eligibility := desired.Eligible(r.Keeper.Desired(), &status, r.Mounts(), baseline)
 	readiness = former.Next(eligibility.Unready, eligibility.Unfit)
 	readiness.Broken = map[string]string{}
-	maps.Copy(readiness.Broken, desired.WhyBroken(d.Root))
-	maps.Copy(readiness.Broken, selftest.Out(d.Paths)) // The manager has compared this server with the others.
+	maps.Copy(readiness.Broken, desired.WhyBroken(r.Server.Root))
+	maps.Copy(readiness.Broken, selftest.Out(r.Server.Paths)) // The manager has compared this server with the others.
 	return readiness, files.WriteReadiness(readiness)
-}
-
-// factsEvery is the interval at which a node checks for changes of its
-// addresses, host name and release of the system.
-const factsEvery = 10 * time.Second
-
-// changingFacts holds the facts about this node; it implements replay.Facts.
-type changingFacts struct {
-	root  string
-	given []netip.Addr // the address that was given at setup, if any; see host.Read
-	log   *slog.Logger
-
-	changed wait.Signal
-	latest  atomic.Pointer[host.Facts]
-	failed  string // the last logged error
-}
-
-// Facts implements replay.Facts.
-func (f *changingFacts) Facts() *host.Facts { return f.latest.Load() }
-
-// Changed implements replay.Facts.
-func (f *changingFacts) Changed() <-chan struct{} { return f.changed }
-
-// read reads the facts about this server, and sets f.changed if they differ from the last ones. It leaves out
-// users and services, which only a join needs. It logs each error once.
-func (f *changingFacts) read() {
-	read, err := host.Read(f.root, f.given...)
-	if err != nil {
-		if err.Error() != f.failed {
-			f.failed = err.Error()
-			f.log.Warn("cannot read this server's system information", "error", err)
-		}
-		return
-	}
-	f.failed = ""
-	read.Users, read.Services = nil, nil
-	if !reflect.DeepEqual(f.latest.Load(), &read) {
-		f.latest.Store(&read)
-		f.changed.Set()
-	}
-}
-
-// run calls read at intervals until ctx is done.
-func (f *changingFacts) run(ctx context.Context) error {
-	for wait.Sleep(ctx, factsEvery) == nil {
-		f.read()
-	}
-	return nil
 }

@@ -27,32 +27,39 @@ func (f *fitting) Remove(context.Context, converge.Item) error          { return
 // applied completely.
 func TestEndpointUsesDesiredProfile(t *testing.T) {
 	paths := host.At(t.TempDir())
-	must(t, os.MkdirAll(paths.Lib, 0o700))
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	must(os.MkdirAll(paths.Lib, 0o700))
 	store, err := state.Create(t.Context(), paths.State)
-	must(t, err)
+	must(err)
 	defer store.Close()
 	files, works := endpoint.Files(paths.Health), &fitting{}
-	must(t, files.WriteSpec(endpoint.Spec{}))
+	must(files.WriteSpec(endpoint.Spec{}))
 	keeper, err := converge.NewKeeper(t.Context(), &converge.Converger{
 		Appliers: map[string]converge.Applier{"mount": works, "backup": works}, Journal: store.Profile(), Now: time.Now, Log: slog.New(slog.DiscardHandler),
 	})
-	must(t, err)
-	d := &daemonBase{Server: &local.Server{Paths: paths, Store: store}, keeper: keeper}
+	must(err)
+	r := &Readiness{Server: &local.Server{Paths: paths, Store: store}, Keeper: keeper, Mounts: func() []converge.MountHealth { return nil }}
 	receive := func(specs ...string) {
 		t.Helper()
 		var doc converge.Document
 		for i, spec := range specs {
 			item, err := converge.Make([]string{"mount", "backup"}[i], "/srv/iwx", spec)
-			must(t, err)
+			must(err)
 			doc.Items = append(doc.Items, item)
 		}
 		rev := doc.Revision()
 		keeper.Receive(&rev)
 	}
 	settled := true
+	r.HasBaseline = func() bool { return settled }
 	is := func(want string) {
 		t.Helper()
-		got, err := d.saveReadiness(func() []converge.MountHealth { return nil }, func() bool { return settled })
+		got, err := r.save()
 		if err != nil || got.Reason != want {
 			t.Errorf("got %+v, %v, want %q", got, err, want)
 		}

@@ -10,12 +10,12 @@ import (
 	"iwx/lib/state"
 )
 
-// TestTurns: a node waits for the manager's permission to reload. It reloads by itself if the
+// TestTurnWithoutAnswer: a node waits for the manager's permission to reload. It reloads by itself if the
 // manager does not answer for some time, or has a version without turns.
-func TestTurns(t *testing.T) {
+func TestTurnWithoutAnswer(t *testing.T) {
 	away := errors.New("no answer")
 	begin := time.Unix(1000, 0)
-	var turns turns
+	var turns Turns
 	for i, step := range []struct {
 		answer cluster.ReloadAnswer
 		err    error
@@ -51,10 +51,10 @@ func TestEndReported(t *testing.T) {
 		{cluster.Refuse(cluster.RefusedFailed, "", "the state is locked"), true},
 		{cluster.Refuse(cluster.RefusedMalformed, "", "there is nothing"), false},
 	} {
-		var d daemonBase
-		d.turns.ask = func(context.Context, *cluster.ReloadRequest) (*cluster.ReloadAnswer, error) { return nil, c.err }
-		d.turn(t.Context(), cluster.ReloadRequest{Done: true})
-		if again := d.turns.unreported() != nil; again != c.again {
+		var turns Turns
+		turns.Ask = func(context.Context, *cluster.ReloadRequest) (*cluster.ReloadAnswer, error) { return nil, c.err }
+		turns.Take(t.Context(), cluster.ReloadRequest{Done: true})
+		if again := turns.unreported() != nil; again != c.again {
 			t.Errorf("%v: reported again %t", c.err, again)
 		}
 	}

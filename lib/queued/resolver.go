@@ -14,22 +14,21 @@ import (
 	"iwx/lib/sys/host"
 )
 
-// resolver prepares a queued command for this node, with the ids of its user and its
-// whole environment.
-type resolver struct {
-	root    string // of the server's files, "" for /
-	node    string // this node's name
-	program string // path of iwx-queued; the other tools are beside it
+// Resolver prepares a command for this server: it looks up the user, and builds the environment.
+type Resolver struct {
+	Root    string // of the server's files, "" for /
+	Node    string // this node's name
+	Program string // path of iwx-queued; the other tools are beside it
 }
 
-// spec returns how to run the command c of entry op on this node: its user, groups and environment. number
+// Spec returns how to run the command c of entry op on this node: its user, groups and environment. number
 // counts the attempts. It implements replay.Replayer's Spec.
-func (r *resolver) spec(op queue.OpID, number int, c *queue.Command) (attempt.Spec, error) {
-	return r.resolve(c, number, "IWX_OP_ID="+op.String())
+func (r *Resolver) Spec(op queue.OpID, number int, c *queue.Command) (attempt.Spec, error) {
+	return r.Resolve(c, number, "IWX_OP_ID="+op.String())
 }
 
-// resolve is spec for any command. id is the variable that identifies it.
-func (r *resolver) resolve(c *queue.Command, number int, id string) (attempt.Spec, error) {
+// Resolve is like Spec for any command. id is the variable that identifies it.
+func (r *Resolver) Resolve(c *queue.Command, number int, id string) (attempt.Spec, error) {
 	// Look the user up by name or number. Without one, the command runs as the user of the daemon,
 	// who need not have an account.
 	ctx := context.Background() // each look-up has its own limit
@@ -51,15 +50,15 @@ func (r *resolver) resolve(c *queue.Command, number int, id string) (attempt.Spe
 	login := []string{"HOME=" + account.Home, "USER=" + account.Name, "LOGNAME=" + account.Name}
 	iwx := []string{
 		id,
-		"IWX_NODE=" + r.node,
+		"IWX_NODE=" + r.Node,
 		"IWX_ATTEMPT=" + strconv.Itoa(number),
 	}
-	if r.root != "" {
-		iwx = append(iwx, "IWX_ROOT="+r.root)
+	if r.Root != "" {
+		iwx = append(iwx, "IWX_ROOT="+r.Root)
 	}
 	spec := attempt.Spec{
 		Argv:      c.Argv,
-		Env:       queue.Environment(r.program, login, slices.Concat(c.Env, iwx)...),
+		Env:       queue.Environment(r.Program, login, slices.Concat(c.Env, iwx)...),
 		Dir:       c.Dir,
 		Umask:     c.Umask,
 		Stdin:     c.Stdin,

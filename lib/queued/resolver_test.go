@@ -1,15 +1,15 @@
 package queued
 
 import (
-	"net/netip"
+	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"iwx/lib/cluster"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/sys/fault"
@@ -27,12 +27,12 @@ func lookup(env []string, key string) string {
 
 // TestSpec checks the environment, user and directory of a command on a node.
 func TestSpec(t *testing.T) {
-	r := &resolver{root: "/srv/root", node: "web1", program: "/opt/iwx/sbin/iwx-queued"}
+	r := &Resolver{Root: "/srv/root", Node: "web1", Program: "/opt/iwx/sbin/iwx-queued"}
 	c := &queue.Command{
 		Argv: []string{"printf", "\xff"}, Env: []string{"LANG=C", "PATH=/only", "EXTRA=a=b"},
 		Dir: "/tmp", Umask: 0o27, Stdin: []byte("in"), Timeout: time.Minute,
 	}
-	spec, err := r.spec(queue.OpID{Epoch: 2, Seq: 7}, 3, c)
+	spec, err := r.Spec(queue.OpID{Epoch: 2, Seq: 7}, 3, c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,8 +68,8 @@ func TestSpecPath(t *testing.T) {
 		"/usr/sbin/iwx-queued":     queue.SearchPath,
 		"":                         queue.SearchPath,
 	} {
-		r := &resolver{program: program}
-		spec, err := r.spec(queue.OpID{Epoch: 1, Seq: 1}, 1, &queue.Command{Argv: []string{"true"}})
+		r := &Resolver{Program: program}
+		spec, err := r.Spec(queue.OpID{Epoch: 1, Seq: 1}, 1, &queue.Command{Argv: []string{"true"}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -84,9 +84,9 @@ func TestSpecPath(t *testing.T) {
 
 // TestSpecUser: a user becomes numbers, by name or number.
 func TestSpecUser(t *testing.T) {
-	r := &resolver{}
+	r := &Resolver{}
 	spec := func(user string) (attempt.Spec, error) {
-		return r.spec(queue.OpID{Epoch: 1, Seq: 1}, 1, &queue.Command{Argv: []string{"true"}, User: user})
+		return r.Spec(queue.OpID{Epoch: 1, Seq: 1}, 1, &queue.Command{Argv: []string{"true"}, User: user})
 	}
 	if _, err := spec("nobody-of-that-name"); err == nil || !strings.Contains(err.Error(), `no user "nobody-of-that-name"`) {
 		t.Errorf("an unknown user: %v", err)
@@ -122,60 +122,75 @@ func TestSpecDirectoryUser(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
-	r := &resolver{}
-	got, err := r.spec(queue.OpID{Epoch: 1, Seq: 1}, 1, &queue.Command{Argv: []string{"true"}, User: "ldapuser"})
+	r := &Resolver{}
+	got, err := r.Spec(queue.OpID{Epoch: 1, Seq: 1}, 1, &queue.Command{Argv: []string{"true"}, User: "ldapuser"})
 	if err != nil || !got.SetUser || got.UID != 70001 || got.GID != 70002 || !slices.Equal(got.Groups, []uint32{70002, 70003}) ||
 		lookup(got.Env, "HOME") != "/home/ldap" || lookup(got.Env, "USER") != "ldapuser" {
 		t.Errorf("%+v, %v", got, err)
 	}
 	t.Setenv("PATH", t.TempDir())
-	_, err = r.spec(queue.OpID{Epoch: 1, Seq: 1}, 1, &queue.Command{Argv: []string{"true"}, User: "ldapuser"})
+	_, err = r.Spec(queue.OpID{Epoch: 1, Seq: 1}, 1, &queue.Command{Argv: []string{"true"}, User: "ldapuser"})
 	if err == nil || !strings.Contains(err.Error(), `no user "ldapuser" on this node in its local files; cannot query the name service: getent(1) is not installed`) {
 		t.Errorf("nobody to ask: %v", err)
 	}
 	t.Setenv("PATH", dir)
-	_, err = r.spec(queue.OpID{Epoch: 1, Seq: 1}, 1, &queue.Command{Argv: []string{"true"}, User: "slow"})
+	_, err = r.Spec(queue.OpID{Epoch: 1, Seq: 1}, 1, &queue.Command{Argv: []string{"true"}, User: "slow"})
 	if err == nil || strings.Contains(err.Error(), "no user") || fault.CodeOf(err) != fault.Busy {
 		t.Errorf("a directory that does not answer: %v", err)
 	}
 }
 
-// TestListenBeforeTheAddressIsThere: the daemon can listen at an address before the server has it,
-// as at boot.
-func TestListenBeforeTheAddressIsThere(t *testing.T) {
-	for _, at := range []string{"192.0.2.250:0", "[2001:db8::250]:0"} {
-		l, err := listen(t.Context(), netip.MustParseAddrPort(at))
-		if err != nil {
-			t.Errorf("%s: %v", at, err)
-			continue
+// TestConffile: an upgrade does not stop at a configuration file that was changed
+// here, and keeps it; an option selects the package's file.
+func TestConffile(t *testing.T) {
+	testenv.NeedRoot(t)
+	testenv.Need(t, "dpkg-deb")
+	var debs [3]string
+	for version := range debs {
+		tree := t.TempDir()
+		write(t, filepath.Join(tree, "DEBIAN/control"), fmt.Sprintf("Package: iwx-test\nVersion: %d\nArchitecture: all\nMaintainer: a <a@example.org>\nDescription: a test\n", version))
+		write(t, filepath.Join(tree, "DEBIAN/conffiles"), "/etc/test.conf\n")
+		write(t, filepath.Join(tree, "etc/test.conf"), fmt.Sprintf("version %d\n", version))
+		debs[version] = filepath.Join(t.TempDir(), "test.deb")
+		if out, err := exec.Command("dpkg-deb", "-b", tree, debs[version]).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
 		}
-		l.Close()
 	}
-	l, err := listen(t.Context(), netip.MustParseAddrPort("127.0.0.1:0"))
-	if err != nil {
-		t.Fatal(err)
+	root := t.TempDir()
+	conffile := filepath.Join(root, "etc/test.conf")
+	write(t, filepath.Join(root, "var/lib/dpkg/status"), "")
+	for _, dir := range []string{"info", "updates"} {
+		if err := os.MkdirAll(filepath.Join(root, "var/lib/dpkg", dir), 0o755); err != nil {
+			t.Fatal(err)
+		}
 	}
-	defer l.Close()
-	_, err = listen(t.Context(), netip.MustParseAddrPort(l.Addr().String()))
-	if err == nil || !strings.Contains(fault.HintOf(err), "ss -ltnp") {
-		t.Errorf("a port that is taken: %v, hint %q", err, fault.HintOf(err))
+	for version, tt := range []struct {
+		env  []string
+		want string
+	}{{nil, "version 0\n"}, {nil, "changed here\n"}, {[]string{"DPKG_FORCE=confnew"}, "version 2\n"}} {
+		r := &Resolver{Node: "web1"}
+		spec, err := r.Spec(queue.OpID{Epoch: 1, Seq: 1}, 1, &queue.Command{Argv: []string{"dpkg", "--root=" + root, "-i", debs[version]}, Env: tt.env})
+		if err != nil {
+			t.Fatal(err)
+		}
+		cmd := exec.Command(spec.Argv[0], spec.Argv[1:]...)
+		cmd.Env = spec.Env
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("version %d: %v: %s", version, err, out)
+		}
+		if b, err := os.ReadFile(conffile); string(b) != tt.want || err != nil {
+			t.Errorf("version %d: %q, %v; want %q", version, b, err, tt.want)
+		}
+		write(t, conffile, "changed here\n")
 	}
 }
 
-func TestVerdict(t *testing.T) {
-	halted := cluster.Status{State: cluster.StateHalted, Done: 3, Head: 5, Blocked: &cluster.Blocked{Seq: 4, Error: "no space"}}
-	for _, c := range []struct {
-		status cluster.Status
-		code   fault.Code
-		text   string
-	}{
-		{cluster.Status{State: cluster.StateCurrent}, fault.OK, ""},
-		{cluster.Status{State: cluster.StatePaused, Done: 3, Head: 5}, fault.Unhealthy, "the queue is paused at entry 3 of 5"},
-		{halted, fault.Unhealthy, "the queue is halted at entry 4: no space"},
-	} {
-		err := queueError(c.status)
-		if fault.CodeOf(err) != c.code || err != nil && err.Error() != c.text {
-			t.Errorf("%+v: %v", c.status, err)
-		}
+func write(t *testing.T, path, text string) {
+	t.Helper()
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -2,12 +2,15 @@ package queued
 
 import (
 	"context"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/replay"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
+	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/panics"
@@ -21,9 +24,13 @@ const (
 	inspectRetry = time.Minute      // after further errors
 )
 
-// inspection checks the sites on a node, when the manager orders it and now and then.
-type inspection struct {
-	*nodeDaemon
+// SiteWatcher checks the sites on a node, at intervals and when the manager asks.
+type SiteWatcher struct {
+	Server   *local.Server
+	Log      *slog.Logger
+	Replayer *replay.Replayer
+	Mounts   func() []converge.MountHealth
+
 	inspector *desired.Inspector
 	wake      wait.Signal
 	asked     atomic.Uint64 // the last request, cluster.Orders.SiteCheck
@@ -32,29 +39,37 @@ type inspection struct {
 	stumbled  bool         // only the last check has failed, as it may while the server boots; the next one precedes an alert
 }
 
-// handle handles the manager's order to check the sites. It does not wait for the check.
-func (i *inspection) handle(orders cluster.Orders) {
-	if i.asked.Swap(orders.SiteCheck) != orders.SiteCheck {
-		i.wake.Set()
+// Init prepares the watcher for use, and returns it.
+func (w *SiteWatcher) Init() *SiteWatcher {
+	w.inspector = &desired.Inspector{Server: w.Server, Now: w.Server.Now, Done: func() uint64 { return w.Replayer.Status().Done }}
+	w.wake = wait.NewSignal()
+	w.report.Store(&site.Report{})
+	return w
+}
+
+// Handle handles the manager's order to check the sites. It does not wait for the check.
+func (w *SiteWatcher) Handle(orders cluster.Orders) {
+	if w.asked.Swap(orders.SiteCheck) != orders.SiteCheck {
+		w.wake.Set()
 	}
 }
 
-// extend adds the report to the node's status. An empty report, before the first check, shows that
+// Extend adds the report to the node's status. An empty report, before the first check, shows that
 // this node can check its sites.
-func (i *inspection) extend(s *cluster.Status) {
-	s.Sites, s.SiteFormat = i.report.Load(), site.Format
-	s.Cache, _ = i.cache.Load().(site.CacheCounts)
+func (w *SiteWatcher) Extend(s *cluster.Status) {
+	s.Sites, s.SiteFormat = w.report.Load(), site.Format
+	s.Cache, _ = w.cache.Load().(site.CacheCounts)
 }
 
-// run checks the sites until ctx is done.
-func (i *inspection) run(ctx context.Context) error {
-	if err := i.replayer.WaitLoaded(ctx); err != nil {
+// Run checks the sites until ctx is done.
+func (w *SiteWatcher) Run(ctx context.Context) error {
+	if err := w.Replayer.WaitLoaded(ctx); err != nil {
 		return nil // the daemon ends
 	}
 	for {
-		before := i.signs()
-		i.once(ctx)
-		if !i.wait(ctx, before) {
+		before := w.signs()
+		w.Once(ctx)
+		if !w.wait(ctx, before) {
 			return nil
 		}
 	}
@@ -67,8 +82,8 @@ type signs struct {
 	mounted bool // all shares are known to be healthy
 }
 
-func (i *inspection) signs() signs {
-	units, mounts := unit.On(i.Root, nil), i.mounts.Health()
+func (w *SiteWatcher) signs() signs {
+	units, mounts := unit.On(w.Server.Root, nil), w.Mounts()
 	return signs{len(units.Notices()), units.CacheActive(), len(mounts) > 0 && converge.WorstMount(mounts) == nil}
 }
 
@@ -78,16 +93,16 @@ func (s signs) outdate(r *site.Report, before signs) bool {
 	return s.notices != before.notices || s.caching != before.caching || s.mounted && !before.mounted && r.Count() > 0
 }
 
-// once checks the sites, and puts the result into the node's status. A check that is cut short reports
+// Once checks the sites, and puts the result into the node's status. A check that is cut short reports
 // nothing.
-func (i *inspection) once(ctx context.Context) {
+func (w *SiteWatcher) Once(ctx context.Context) {
 	select {
-	case <-i.wake: // this check answers all orders until now
+	case <-w.wake: // this check answers all orders until now
 	default:
 	}
-	asked := i.asked.Load()
+	asked := w.asked.Load()
 	var report *site.Report
-	err := panics.Try(i.log, "site check", func() error { report = i.inspector.Inspect(ctx); return nil })
+	err := panics.Try(w.Log, "site check", func() error { report = w.inspector.Inspect(ctx); return nil })
 	if err != nil {
 		report = &site.Report{Error: err.Error()}
 	}
@@ -95,26 +110,26 @@ func (i *inspection) once(ctx context.Context) {
 		return
 	}
 	report.Seen = asked
-	previous, current := i.report.Swap(report), report
-	i.stumbled = current.Error != "" && previous.Error == ""
-	i.replayer.WakeReporter()
+	previous, current := w.report.Swap(report), report
+	w.stumbled = current.Error != "" && previous.Error == ""
+	w.Replayer.WakeReporter()
 
 	// Log changes.
 	switch {
 	case current.Error != "" && current.Error != previous.Error:
-		i.log.Error("cannot check the sites", "error", current.Error)
+		w.Log.Error("cannot check the sites", "error", current.Error)
 	case current.Count() > 0 && current.Count() != previous.Count():
-		i.log.Warn("sites have drifted from their applied state", "faults", current.Count(), "first", current.Drifts[0].Description)
+		w.Log.Warn("sites have drifted from their applied state", "faults", current.Count(), "first", current.Drifts[0].Description)
 	case current.Count() == 0 && previous.Count() > 0:
-		i.log.Info("the sites match their applied state again")
+		w.Log.Info("the sites match their applied state again")
 	}
 }
 
 // wait waits until the next check of the sites is due, and returns true; it returns false when ctx ends. A
 // check is due on an order, after about inspectEvery, or if its result may have changed. before has the
 // signs from before the last check. Meanwhile, it keeps the counts of the page cache up to date.
-func (i *inspection) wait(ctx context.Context, before signs) bool {
-	checkedAt := i.ctx.Now()
+func (w *SiteWatcher) wait(ctx context.Context, before signs) bool {
+	checkedAt := w.Server.Now()
 	due, again := time.NewTimer(wait.Jitter(inspectEvery)), time.NewTicker(inspectAgain)
 	defer due.Stop()
 	defer again.Stop()
@@ -122,17 +137,17 @@ func (i *inspection) wait(ctx context.Context, before signs) bool {
 		select {
 		case <-ctx.Done():
 			return false
-		case <-i.wake:
+		case <-w.wake:
 			return true
 		case <-due.C:
 			return true
 		case <-again.C:
-			counts := unit.On(i.Root, nil).CacheReport(ctx).Total
-			if reported, _ := i.cache.Swap(counts).(site.CacheCounts); reported != counts {
-				i.replayer.WakeReporter()
+			counts := unit.On(w.Server.Root, nil).CacheReport(ctx).Total
+			if reported, _ := w.cache.Swap(counts).(site.CacheCounts); reported != counts {
+				w.Replayer.WakeReporter()
 			}
-			report, now := i.report.Load(), i.signs()
-			if i.stumbled || isCheckDue(report, i.replayer.Status().Done, i.ctx.Now().Sub(checkedAt)) || now.outdate(report, before) {
+			report, now := w.report.Load(), w.signs()
+			if w.stumbled || isCheckDue(report, w.Replayer.Status().Done, w.Server.Now().Sub(checkedAt)) || now.outdate(report, before) {
 				return true
 			}
 		}

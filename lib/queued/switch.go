@@ -6,12 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"iwx/lib/cluster"
@@ -22,18 +25,50 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/vip"
+	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/command"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
 
-// Times of a planned switch.
+// Role is this server's role as the manager. It hands that over in a switchover, or gives it up after a failover.
+type Role struct {
+	Lifetime      context.Context // of the daemon; a switchover outlives the request that starts it
+	Server        *local.Server
+	Log           *slog.Logger
+	Rules         *cluster.Manager
+	Profiles      *Profiles
+	Tool          func(ctx context.Context, name string, args ...string) *exec.Cmd
+	CountRequests func(context.Context) error
+
+	switching      atomic.Bool
+	ended          atomic.Pointer[cluster.Successor]
+	handing        sync.Mutex                   // held while a switchover or its rehearsal uses switchBackup
+	beforeMailCopy atomic.Pointer[func() error] // stops mail, once; nil outside a switchover
+}
+
+// Switching reports whether a switchover is running, or being undone.
+func (r *Role) Switching() bool { return r.switching.Load() }
+
+// Successor returns the server that has taken over or is about to, or nil.
+func (r *Role) Successor() *cluster.Successor { return cmp.Or(r.ended.Load(), r.Rules.Successor()) }
+
+// CheckServing returns a refusal during a switchover, and after one that has succeeded.
+func (r *Role) CheckServing() error {
+	if r.switching.Load() || r.ended.Load() != nil {
+		return errSwitching()
+	}
+	return nil
+}
+
+// Times of a switchover.
 const (
-	switchLimit  = 10 * time.Minute       // for the whole switch; then this manager serves again
-	undoLimit    = 10 * time.Second       // for an earlier switch to be undone; the standby waits 20 s for an answer
+	switchLimit  = 10 * time.Minute       // for the whole switchover; then this manager serves again
+	undoLimit    = 10 * time.Second       // for an earlier switchover to be undone; the standby waits 20 s for an answer
 	stopLimit    = time.Minute            // for each step that stops something
 	backupLimit  = 5 * time.Minute        // for a backup, with the wait for a running one
 	heldLimit    = 5 * time.Second        // for a running backup, while clients wait
@@ -44,134 +79,133 @@ const (
 	stopCheck    = 100 * time.Millisecond // between two checks whether a step has ended
 )
 
-// yield begins a planned switch to the standby, whose node id is id, and returns the connection for it; see
-// package standby. handOver serves the other end. If the connection ends before the standby has taken over,
-// this manager undoes the switch and serves again.
-func (m *managerDaemon) yield(ctx context.Context, id string) (*os.File, error) {
-	members := m.rules.Members()
+// Yield starts a switchover to the standby with the given node ID, and returns the connection for it; see package
+// standby. If the connection ends before the standby has taken over, this manager undoes its steps and serves again.
+func (r *Role) Yield(ctx context.Context, id string) (*os.File, error) {
+	members := r.Rules.Members()
 	i := slices.IndexFunc(members, func(n cluster.Registration) bool { return n.ID == id })
 	if i < 0 {
 		return nil, cluster.Refuse(cluster.RefusedFailed, "", "the manager cannot be replaced now: the standby is no longer a member")
 	}
-	if err := m.checkWrites(ctx); err != nil { // one may have begun since the rehearsal
+	if err := r.checkWrites(ctx); err != nil { // one may have begun since the rehearsal
 		return nil, cannotSwitch(err)
 	}
-	if err := m.beginSwitch(ctx); err != nil {
+	if err := r.beginSwitch(ctx); err != nil {
 		return nil, err
 	}
 	own, other, err := standby.Pair()
 	if err != nil {
-		m.switching.Store(false)
+		r.switching.Store(false)
 		return nil, err
 	}
 	go func() {
-		_ = panics.Catch(func() error { m.handOver(own, &members[i]); return nil })
+		_ = panics.Catch(func() error { r.handOver(own, &members[i]); return nil })
 		own.Close()
-		m.switching.Store(false)
-		m.PokeBalance() // if it was replaced, both daemons end
+		r.switching.Store(false)
+		r.Server.PokeBalance() // if it was replaced, both daemons end
 	}()
 	return other, nil
 }
 
-// errSwitching returns the refusal of a manager whose last switch is neither undone nor complete.
+// errSwitching returns the refusal of a manager whose last switchover is neither undone nor complete.
 func errSwitching() error {
 	return cluster.Refuse(cluster.RefusedFailed, "wait a minute, then try again", "the manager is still busy with another switchover")
 }
 
-// beginSwitch sets m.switching, or returns a refusal if this manager cannot be replaced now. It first waits up to
-// undoLimit for an earlier switch to end: a promote that was killed may run again before its switch is undone.
-func (m *managerDaemon) beginSwitch(ctx context.Context) error {
+// beginSwitch sets r.switching, or returns a refusal if this manager cannot be replaced now. It first waits up to
+// undoLimit for an earlier switchover to end: a promote that was killed may run again before its switchover is undone.
+func (r *Role) beginSwitch(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, undoLimit)
 	defer cancel()
-	if wait.Until(limited, wait.Every(stopCheck), func() (bool, error) { return !m.switching.Load(), nil }) != nil {
+	if wait.Until(limited, wait.Every(stopCheck), func() (bool, error) { return !r.switching.Load(), nil }) != nil {
 		return errSwitching()
 	}
-	if err := m.checkSwitch(ctx); err != nil {
+	if err := r.CheckReplaceable(ctx); err != nil {
 		return err
 	}
-	if !m.switching.CompareAndSwap(false, true) {
+	if !r.switching.CompareAndSwap(false, true) {
 		return errSwitching()
 	}
 	return nil
 }
 
 // switchBackup returns the path of the last backup, while the standby takes over.
-func (m *managerDaemon) switchBackup() string { return filepath.Join(m.Lib, "switch.backup") }
+func (r *Role) switchBackup() string { return filepath.Join(r.Server.Lib, "switch.backup") }
 
-// handOver runs the manager's side of a planned switch on conn: it stops serving, sends a last backup, ends
-// its role, and gives up its addresses. If the standby does not take over, it undoes the switch.
-func (m *managerDaemon) handOver(conn *os.File, to *cluster.Registration) {
-	ctx, cancel := context.WithTimeout(m.ctx, switchLimit)
+// handOver runs the manager's side of a switchover on conn: it stops serving, sends a last backup, ends
+// its role, and gives up its addresses. If the standby does not take over, it undoes the switchover.
+func (r *Role) handOver(conn *os.File, to *cluster.Registration) {
+	ctx, cancel := context.WithTimeout(r.Lifetime, switchLimit)
 	defer cancel()
-	_ = conn.SetDeadline(m.ctx.Now().Add(switchLimit))
-	m.log.Info("the standby is taking over; sites are unavailable until it has finished", "node", to.Name)
-	m.handing.Lock()
-	defer m.handing.Unlock()
-	file := m.switchBackup()
+	_ = conn.SetDeadline(r.Server.Now().Add(switchLimit))
+	r.Log.Info("the standby is taking over; sites are unavailable until it has finished", "node", to.Name)
+	r.handing.Lock()
+	defer r.handing.Unlock()
+	file := r.switchBackup()
 	defer os.Remove(file)
-	stopMail := sync.OnceValue(func() error { return m.tryLogged(ctx, "cannot stop the mail servers", m.stopMail) })
-	m.beforeMailCopy.Store(&stopMail)
-	defer m.beforeMailCopy.Store(nil)
-	err := m.tryLogged(ctx, "the standby has not taken over; this manager keeps serving", func(ctx context.Context) error {
-		return standby.Yield(conn, func() (string, error) { return file, m.stopServing(ctx, to, file) }, func() error {
+	stopMail := sync.OnceValue(func() error { return daemon.Try(ctx, r.Log, "cannot stop the mail servers", r.stopMail) })
+	r.beforeMailCopy.Store(&stopMail)
+	defer r.beforeMailCopy.Store(nil)
+	err := daemon.Try(ctx, r.Log, "the standby has not taken over; this manager keeps serving", func(ctx context.Context) error {
+		return standby.Yield(conn, func() (string, error) { return file, r.stopServing(ctx, to, file) }, func() error {
 			if err := stopMail(); err != nil { // in case the standby has not asked for the mailboxes
 				return err
 			}
-			return m.endRole(ctx, to.Name)
+			return r.endRole(ctx, to.Name)
 		})
 	})
 	if err != nil {
 		cancel()
 		if stopMail() == nil { // waits for a call in progress, which must not outlast the undoing
-			m.dropDelivered()
+			r.dropDelivered()
 		}
-		m.undoSwitch()
+		r.Undo()
 		return
 	}
 
 	// The standby closes the connection when it can serve the sites, and only lacks the addresses.
-	_ = conn.SetDeadline(m.ctx.Now().Add(serveLimit))
+	_ = conn.SetDeadline(r.Server.Now().Add(serveLimit))
 	_, _ = io.Copy(io.Discard, conn)
-	_ = m.tryLogged(ctx, "cannot release the addresses yet", m.leaveAddresses)
-	m.dropDelivered()
+	_ = daemon.Try(ctx, r.Log, "cannot release the addresses yet", r.leaveAddresses)
+	r.dropDelivered()
 }
 
 // stopServing stops everything through which clients change the state, site files or databases, and writes a last
 // backup to file. The packets of clients are dropped meanwhile, so that they wait and are not refused. to is
 // the standby. Mail continues until stopMail.
-func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registration, file string) error {
-	m.countRequests(ctx) // most of them, before anybody waits
+func (r *Role) stopServing(ctx context.Context, to *cluster.Registration, file string) error {
+	r.countRequests(ctx) // most of them, before anybody waits
 
-	delayErr := m.drainVisitors(ctx)
+	delayErr := r.drainVisitors(ctx)
 	if delayErr != nil {
-		m.log.Warn("clients will be refused during the switchover", "error", delayErr)
+		r.Log.Warn("clients will be refused during the switchover", "error", delayErr)
 	}
-	if err := m.stopChanges(ctx, to.Name); err != nil {
+	if err := r.stopChanges(ctx, to.Name); err != nil {
 		return err
 	}
-	if !m.Sandboxed() {
+	if !r.Server.Sandboxed() {
 		if err := vip.DelayFiles(ctx, command.Run, switchLimit, to.Address); err != nil {
-			m.log.Warn("the nodes' file access will be refused during the switchover", "error", err)
+			r.Log.Warn("the nodes' file access will be refused during the switchover", "error", err)
 		}
 	}
 	// If clients are not delayed, remove the virtual IPs too: they reach this server's own programs there.
-	if err := m.releaseItems(ctx, func(item converge.Item) bool { return changesFiles(item) || delayErr != nil && isVirtual(item) }); err != nil {
+	if err := r.releaseItems(ctx, func(item converge.Item) bool { return changesFiles(item) || delayErr != nil && isVirtual(item) }); err != nil {
 		return err
 	}
-	if err := m.stopDatabase(ctx); err != nil {
+	if err := r.stopDatabase(ctx); err != nil {
 		return err
 	}
-	m.countRequests(ctx)
-	return m.writeBackup(ctx, file, heldLimit)
+	r.countRequests(ctx)
+	return r.writeBackup(ctx, file, heldLimit)
 }
 
 // writeBackup writes a backup to file. It waits up to patience for another iwx-cluster-setup to end.
-func (m *managerDaemon) writeBackup(ctx context.Context, file string, patience time.Duration) error {
+func (r *Role) writeBackup(ctx context.Context, file string, patience time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, backupLimit)
 	defer cancel()
 	took := wait.Stopwatch()
 	err := wait.Until(ctx, wait.Every(time.Second), func() (bool, error) {
-		backup := m.toolCommand(ctx, "iwx-cluster-setup", "backup", "--force", file)
+		backup := r.Tool(ctx, "iwx-cluster-setup", "backup", "--force", file)
 		messages, err := command.Messages(backup)
 		if err == nil || backup.ProcessState.ExitCode() == int(fault.Busy) && took() < patience {
 			return err == nil, nil
@@ -185,56 +219,56 @@ func (m *managerDaemon) writeBackup(ctx context.Context, file string, patience t
 		return true, errors.New(cmp.Or(strings.Join(causes, "; "), err.Error()))
 	})
 	if err != nil {
-		return fault.Hint(fmt.Errorf("iwx-cluster-setup backup: %w", err), "on the manager: iwx-cluster-setup status; df -h %s", m.Lib)
+		return fault.Hint(fmt.Errorf("iwx-cluster-setup backup: %w", err), "on the manager: iwx-cluster-setup status; df -h %s", r.Server.Lib)
 	}
 	return nil
 }
 
 // drainVisitors delays new connections, gives the open ones a moment to end, and then delays these too. It spares mail.
-func (m *managerDaemon) drainVisitors(ctx context.Context) error {
+func (r *Role) drainVisitors(ctx context.Context) error {
 	mail := lb.MailPorts()
 	var nodes []netip.Addr
-	for _, node := range m.rules.Members() {
+	for _, node := range r.Rules.Members() {
 		if node.Address.IsValid() {
 			nodes = append(nodes, node.Address)
 		}
 	}
-	err := m.delayClients(ctx, vip.HoldAllBut(nodes), switchLimit, mail...)
+	err := r.delayClients(ctx, vip.HoldAllBut(nodes), switchLimit, mail...)
 	_ = wait.Sleep(ctx, roundTrip)
-	m.awaitIdle(ctx, m.config.Load().Standby.DrainTimeout, func(port uint16) bool { return !slices.Contains(mail, port) })
+	r.awaitIdle(ctx, r.Server.LatestConfig().Standby.DrainTimeout, func(port uint16) bool { return !slices.Contains(mail, port) })
 	if err != nil {
 		return err
 	}
-	return m.delayClients(ctx, vip.DelayClients, switchLimit, mail...)
+	return r.delayClients(ctx, vip.DelayClients, switchLimit, mail...)
 }
 
 // awaitIdle waits up to limit for the clients' connections to the selected ports to end.
-func (m *managerDaemon) awaitIdle(ctx context.Context, limit time.Duration, selected func(port uint16) bool) {
-	if busy := m.waitUntil(ctx, limit, func(ctx context.Context) error { return m.checkIdle(ctx, selected) }); busy != nil {
-		m.log.Info("closing open connections", "error", busy)
+func (r *Role) awaitIdle(ctx context.Context, limit time.Duration, selected func(port uint16) bool) {
+	if busy := r.waitUntil(ctx, limit, func(ctx context.Context) error { return r.checkIdle(ctx, selected) }); busy != nil {
+		r.Log.Info("closing open connections", "error", busy)
 	}
 }
 
 // countRequests counts the requests for the sites since the last count, so that the last backup has them.
-func (m *managerDaemon) countRequests(ctx context.Context) {
-	_ = m.tryLogged(ctx, "cannot count the last site requests", m.traffic.once)
+func (r *Role) countRequests(ctx context.Context) {
+	_ = daemon.Try(ctx, r.Log, "cannot count the last site requests", r.CountRequests)
 }
 
 // stopChanges records the node named to as the coming successor. From then on the state takes no changes, and
 // only that node is answered. It waits until iwx-lb daemon has stopped balancing the sites.
-func (m *managerDaemon) stopChanges(ctx context.Context, to string) error {
-	epoch, err := m.Store.Epoch(ctx)
+func (r *Role) stopChanges(ctx context.Context, to string) error {
+	epoch, err := r.Server.Store.Epoch(ctx)
 	if err != nil {
 		return err
 	}
-	if err := m.Store.SaveSuccessor(ctx, cluster.Successor{OwnEpoch: epoch, Epoch: epoch, Node: to, At: m.ctx.Now()}); err != nil {
+	if err := r.Server.Store.SaveSuccessor(ctx, cluster.Successor{OwnEpoch: epoch, Epoch: epoch, Node: to, At: r.Server.Now()}); err != nil {
 		return err
 	}
-	if err := m.rules.Refresh(ctx); err != nil {
+	if err := r.Rules.Refresh(ctx); err != nil {
 		return err
 	}
-	m.PokeBalance()
-	return m.waitUntil(ctx, stopLimit, func(ctx context.Context) error { return balancer.CheckStopped(ctx, m.Server, lb.MailPorts()...) })
+	r.Server.PokeBalance()
+	return r.waitUntil(ctx, stopLimit, func(ctx context.Context) error { return balancer.CheckStopped(ctx, r.Server, lb.MailPorts()...) })
 }
 
 // changesFiles reports whether clients change files through an item of the manager's profile.
@@ -249,19 +283,19 @@ func isVirtual(item converge.Item) bool {
 }
 
 // releaseItems removes the items that which selects from the manager's profile, and waits up to stopLimit
-// until they are taken back. They stay out until m.released is cleared.
-func (m *managerDaemon) releaseItems(ctx context.Context, which func(converge.Item) bool) error {
-	m.released.Store(&which)
-	if err := m.updateProfile(ctx); err != nil {
+// until they are taken back. They stay out until Undo.
+func (r *Role) releaseItems(ctx context.Context, which func(converge.Item) bool) error {
+	r.Profiles.Withhold(which)
+	if err := r.Profiles.UpdateOwn(ctx); err != nil {
 		return err
 	}
-	return m.waitUntil(ctx, stopLimit, func(ctx context.Context) error {
-		saved, err := m.Store.Profile().Load(ctx)
+	return r.waitUntil(ctx, stopLimit, func(ctx context.Context) error {
+		saved, err := r.Server.Store.Profile().Load(ctx)
 		if err != nil {
 			return err
 		}
 		if i := slices.IndexFunc(saved.Begun, which); i >= 0 {
-			return cmp.Or(desired.Faults(m.keeper.Status()), fmt.Errorf("%s has not been removed yet", saved.Begun[i]))
+			return cmp.Or(desired.Faults(r.Profiles.Keeper.Status()), fmt.Errorf("%s has not been removed yet", saved.Begun[i]))
 		}
 		return nil
 	})
@@ -269,21 +303,21 @@ func (m *managerDaemon) releaseItems(ctx context.Context, which func(converge.It
 
 // leaveAddresses resets the connections of clients, and gives up the virtual IPs and the quorum IP, which the
 // new manager then takes.
-func (m *managerDaemon) leaveAddresses(ctx context.Context) error {
-	if !m.Sandboxed() {
-		addresses, except, err := m.clientAddresses(ctx)
+func (r *Role) leaveAddresses(ctx context.Context) error {
+	if !r.Server.Sandboxed() {
+		addresses, except, err := r.clientAddresses(ctx)
 		if err == nil {
 			err = vip.CutClients(ctx, command.Run, addresses, except...)
 		}
 		if err != nil {
-			m.log.Info("cannot reset client connections; they will time out instead", "error", err)
+			r.Log.Info("cannot reset client connections; they will time out instead", "error", err)
 		}
 	}
-	return m.releaseItems(ctx, func(item converge.Item) bool { return changesFiles(item) || item.Kind == vip.Kind })
+	return r.releaseItems(ctx, func(item converge.Item) bool { return changesFiles(item) || item.Kind == vip.Kind })
 }
 
 // waitUntil repeats check until it succeeds. After the limit, it returns the last error.
-func (m *managerDaemon) waitUntil(ctx context.Context, limit time.Duration, check func(context.Context) error) error {
+func (r *Role) waitUntil(ctx context.Context, limit time.Duration, check func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for {
@@ -296,11 +330,11 @@ func (m *managerDaemon) waitUntil(ctx context.Context, limit time.Duration, chec
 
 // delayClients calls how to drop the packets of clients for limit at most. The
 // ports for servers and administrators stay open, and so do those in open. With --root it does nothing.
-func (m *managerDaemon) delayClients(ctx context.Context, how vip.Delay, limit time.Duration, open ...uint16) error {
-	if m.Sandboxed() {
+func (r *Role) delayClients(ctx context.Context, how vip.Delay, limit time.Duration, open ...uint16) error {
+	if r.Server.Sandboxed() {
 		return nil
 	}
-	addresses, except, err := m.clientAddresses(ctx)
+	addresses, except, err := r.clientAddresses(ctx)
 	if err != nil {
 		return err
 	}
@@ -309,14 +343,14 @@ func (m *managerDaemon) delayClients(ctx context.Context, how vip.Delay, limit t
 
 // clientAddresses returns the addresses at which clients reach this manager. except has the ports that
 // servers and administrators use there: SSH, NFS and the API.
-func (m *managerDaemon) clientAddresses(ctx context.Context) (addresses []netip.Addr, except []uint16, err error) {
-	setup, err := m.Store.Balancing(ctx)
+func (r *Role) clientAddresses(ctx context.Context) (addresses []netip.Addr, except []uint16, err error) {
+	setup, err := r.Server.Store.Balancing(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 	const ssh, nfsd = 22, 2049
 	except = []uint16{ssh, nfsd}
-	for _, at := range m.rules.CurrentIdentity().ManagerAddresses() {
+	for _, at := range r.Rules.CurrentIdentity().ManagerAddresses() {
 		addresses, except = append(addresses, at.Addr()), append(except, at.Port())
 	}
 	for _, v := range setup.VIPs {
@@ -326,8 +360,8 @@ func (m *managerDaemon) clientAddresses(ctx context.Context) (addresses []netip.
 }
 
 // checkIdle fails while an engine has open connections of clients at the selected ports.
-func (m *managerDaemon) checkIdle(ctx context.Context, selected func(port uint16) bool) error {
-	for _, engine := range balancer.UsableEngines(ctx, m.Server) {
+func (r *Role) checkIdle(ctx context.Context, selected func(port uint16) bool) error {
+	for _, engine := range balancer.UsableEngines(ctx, r.Server) {
 		sessions, err := engine.Sessions(ctx)
 		if err != nil {
 			return err
@@ -342,63 +376,62 @@ func (m *managerDaemon) checkIdle(ctx context.Context, selected func(port uint16
 }
 
 // endRole records that the node of that name has replaced this manager. The daemon ends after that.
-func (m *managerDaemon) endRole(ctx context.Context, name string) error {
-	epoch, err := m.Store.Epoch(ctx)
+func (r *Role) endRole(ctx context.Context, name string) error {
+	epoch, err := r.Server.Store.Epoch(ctx)
 	if err != nil {
 		return err
 	}
-	successor := cluster.Successor{OwnEpoch: epoch, Epoch: epoch + 1, Reason: "node " + name + " has taken over, by iwx-standby promote", HandedOver: true, At: m.ctx.Now()}
-	if err := m.Store.SaveSuccessor(ctx, successor); err != nil {
+	successor := cluster.Successor{OwnEpoch: epoch, Epoch: epoch + 1, Reason: "node " + name + " has taken over, by iwx-standby promote", HandedOver: true, At: r.Server.Now()}
+	if err := r.Server.Store.SaveSuccessor(ctx, successor); err != nil {
 		return err
 	}
-	m.ended.Store(&successor)
+	r.ended.Store(&successor)
 	return nil
 }
 
-// retryUndo calls undoSwitch again if the state still records a switch and none is running: then an earlier
-// undoSwitch has failed.
-func (m *managerDaemon) retryUndo(ctx context.Context) error {
-	successor, err := m.Store.Successor(ctx)
-	if err != nil || !successor.Switching() || !m.switching.CompareAndSwap(false, true) {
+// retryUndo calls Undo again if the state still records a switchover and none is running: then an earlier
+// Undo has failed.
+func (r *Role) retryUndo(ctx context.Context) error {
+	successor, err := r.Server.Store.Successor(ctx)
+	if err != nil || !successor.Switching() || !r.switching.CompareAndSwap(false, true) {
 		return err
 	}
-	defer m.switching.Store(false)
-	m.undoSwitch()
+	defer r.switching.Store(false)
+	r.Undo()
 	return nil
 }
 
-// undoSwitch undoes stopServing after a switch that has failed, or that an earlier daemon has left
-// unfinished. It deletes the record of the successor after the databases and the mail are started: while the
-// record exists, retryUndo repeats all of this.
-func (m *managerDaemon) undoSwitch() {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.ctx), stopLimit)
+// Undo reverses stopServing after a switchover that has failed, or that an earlier daemon has left unfinished. It deletes
+// the record of the successor only after starting the databases and mail: while that exists, retryUndo tries again.
+func (r *Role) Undo() {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Lifetime), stopLimit)
 	defer cancel()
-	_ = os.Remove(m.switchBackup()) // the disk may be full
-	m.released.Store(nil)
-	m.allowWrites(ctx)
-	_ = m.tryLogged(ctx, "cannot start the mail servers again", func(ctx context.Context) error {
+	_ = os.Remove(r.switchBackup()) // the disk may be full
+	r.Profiles.Withhold(nil)
+	r.allowWrites(ctx)
+	_ = daemon.Try(ctx, r.Log, "cannot start the mail servers again", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, stopLimit/2) // the sites do not wait for it
 		defer cancel()
-		return m.controlMail(ctx, mailserver.Start)
+		return r.controlMail(ctx, mailserver.Start)
 	})
-	_ = m.tryLogged(ctx, "cannot resume service after a cancelled switchover", func(ctx context.Context) error {
-		if err := m.Store.EndSwitch(ctx); err != nil {
+	_ = daemon.Try(ctx, r.Log, "cannot resume service after a cancelled switchover", func(ctx context.Context) error {
+		if err := r.Server.Store.EndSwitch(ctx); err != nil {
 			return err
 		}
-		if err := m.rules.Refresh(ctx); err != nil {
+		if err := r.Rules.Refresh(ctx); err != nil {
 			return err
 		}
-		m.PokeBalance()
-		return m.updateProfile(ctx)
+		r.Server.PokeBalance()
+		return r.Profiles.UpdateOwn(ctx)
 	})
 
 	// Replace the long delay of clients and nodes by a short one, in which the engine and the exports start
 	// again. This has its own time limit, as the steps above may have used up theirs. stopServing has
 	// already logged why delaying fails, if it does.
-	ctx, cancel = context.WithTimeout(context.WithoutCancel(m.ctx), stopLimit)
+	ctx, cancel = context.WithTimeout(context.WithoutCancel(r.Lifetime), stopLimit)
 	defer cancel()
-	_ = m.delayClients(ctx, vip.Hold, shortDelay)
-	if !m.Sandboxed() {
-		_ = vip.DelayFiles(ctx, command.Run, shortDelay, m.rules.CurrentIdentity().Address)
+	_ = r.delayClients(ctx, vip.Hold, shortDelay)
+	if !r.Server.Sandboxed() {
+		_ = vip.DelayFiles(ctx, command.Run, shortDelay, r.Rules.CurrentIdentity().Address)
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"iwx/lib/sys/host"
 )
 
-// switchingManager returns a manager that has stopped for a switch to web1.
-func switchingManager(t *testing.T) *managerDaemon {
+// switchingManager returns a manager that has stopped for a switchover to web1.
+func switchingManager(t *testing.T) *Role {
 	t.Helper()
 	paths := host.At(t.TempDir())
 	if err := os.MkdirAll(paths.Lib, 0o700); err != nil {
@@ -31,19 +31,19 @@ func switchingManager(t *testing.T) *managerDaemon {
 	if err := store.SaveSuccessor(t.Context(), cluster.Successor{OwnEpoch: 1, Epoch: 1, Node: "web1", At: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
-	m := &managerDaemon{daemonBase: &daemonBase{Server: &local.Server{Paths: paths, Store: store}}}
+	m := &Role{Server: &local.Server{Paths: paths, Store: store}}
 	m.switching.Store(true)
 	return m
 }
 
-// TestSwitchWaitsForUndo: a promote that was killed runs again while the manager still undoes its switch.
+// TestSwitchWaitsForUndo: a promote that was killed runs again while the manager still undoes its switchover.
 func TestSwitchWaitsForUndo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := switchingManager(t)
 		begun := make(chan error, 1)
 		go func() { begun <- m.beginSwitch(t.Context()) }()
 		time.Sleep(undoLimit - time.Second)
-		if err := m.Store.EndSwitch(t.Context()); err != nil {
+		if err := m.Server.Store.EndSwitch(t.Context()); err != nil {
 			t.Error(err)
 		}
 		m.switching.Store(false)
@@ -53,7 +53,7 @@ func TestSwitchWaitsForUndo(t *testing.T) {
 	})
 }
 
-// TestSecondSwitchIsRefused: while one switch goes on, the manager refuses another, and does not disturb the first.
+// TestSecondSwitchIsRefused: while one switchover goes on, the manager refuses another, and does not disturb the first.
 func TestSecondSwitchIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := switchingManager(t)
@@ -71,19 +71,15 @@ func TestSecondSwitchIsRefused(t *testing.T) {
 // TestKeyIsRefusedInSwitch: the answer to the standby's key says whether this manager serves.
 func TestKeyIsRefusedInSwitch(t *testing.T) {
 	m := switchingManager(t)
-	send := func() error {
-		_, err := m.mirror(t.Context(), "", &cluster.MirrorRequest{}) // the id and the key that the state has
-		return err
-	}
-	if err := send(); cluster.ReasonOf(err) != cluster.RefusedFailed {
+	if err := m.CheckServing(); cluster.ReasonOf(err) != cluster.RefusedFailed {
 		t.Errorf("during a switch: %v", err)
 	}
 	m.switching.Store(false)
-	if err := send(); err != nil {
+	if err := m.CheckServing(); err != nil {
 		t.Errorf("after a switch that was undone: %v", err)
 	}
 	m.ended.Store(&cluster.Successor{OwnEpoch: 1, Epoch: 2})
-	if err := send(); cluster.ReasonOf(err) != cluster.RefusedFailed {
+	if err := m.CheckServing(); cluster.ReasonOf(err) != cluster.RefusedFailed {
 		t.Errorf("after its role has ended: %v", err)
 	}
 }

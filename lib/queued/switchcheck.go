@@ -14,32 +14,30 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// This file has what the manager checks before a switchover holds any client.
-
 // cannotSwitch turns the reason against a switchover into a refusal.
 func cannotSwitch(err error) error {
 	return cluster.Refuse(cluster.RefusedFailed, fault.HintOf(err), "the manager cannot be replaced now: %s", fault.Message(err))
 }
 
-// checkSwitch returns a refusal if this manager cannot be replaced now.
-func (m *managerDaemon) checkSwitch(ctx context.Context) error {
-	if err := m.Store.MayAppend(ctx); err != nil {
+// CheckReplaceable returns a refusal if this manager cannot be replaced now.
+func (r *Role) CheckReplaceable(ctx context.Context) error {
+	if err := r.Server.Store.MayAppend(ctx); err != nil {
 		return cannotSwitch(err)
 	}
 
-	// Without iwx-lb daemon, nothing would empty the engine, or fill it again after a failed switch.
-	switch err := balancer.CheckStopped(ctx, m.Server); {
-	case err != nil && !m.Balancer().Runs():
-		return cannotSwitch(fault.Hint(fault.Errorf("%w, and iwx-lb daemon is not running", err), "on the manager: %s", m.Balancer().Hint()))
-	case err != nil && m.Balancer().Hangs():
-		return cannotSwitch(fault.Hint(errors.New("iwx-lb daemon is not responding"), "on the manager: %s", m.Balancer().HungHint()))
+	// Without iwx-lb daemon, nothing would empty the engine, or fill it again after a failed switchover.
+	switch err := balancer.CheckStopped(ctx, r.Server); {
+	case err != nil && !r.Server.Balancer().Runs():
+		return cannotSwitch(fault.Hint(fault.Errorf("%w, and iwx-lb daemon is not running", err), "on the manager: %s", r.Server.Balancer().Hint()))
+	case err != nil && r.Server.Balancer().Hangs():
+		return cannotSwitch(fault.Hint(errors.New("iwx-lb daemon is not responding"), "on the manager: %s", r.Server.Balancer().HungHint()))
 	}
 	return nil
 }
 
 // checkWrites fails if a long write would keep MariaDB from becoming read-only.
-func (m *managerDaemon) checkWrites(ctx context.Context) error {
-	here, err := m.currentServer(ctx)
+func (r *Role) checkWrites(ctx context.Context) error {
+	here, err := r.Server.Reread(ctx)
 	if err != nil {
 		return err
 	}
@@ -52,24 +50,24 @@ const (
 	writeCheck    = 5 * time.Second
 )
 
-// rehearse returns a connection on which this manager begins a switchover, but stops nothing. It sends a real backup,
+// Rehearse returns a connection on which this manager begins a switchover, but stops nothing. It sends a real backup,
 // so both servers find out whether they can do their part.
-func (m *managerDaemon) rehearse() (*os.File, error) {
-	return m.converse("the rehearsal of a switchover", func(conn *os.File) error {
-		m.handing.Lock()
-		defer m.handing.Unlock()
-		file := m.switchBackup()
+func (r *Role) Rehearse() (*os.File, error) {
+	return Converse(r.Lifetime, r.Log, "the rehearsal of a switchover", func(conn *os.File) error {
+		r.handing.Lock()
+		defer r.handing.Unlock()
+		file := r.switchBackup()
 		defer os.Remove(file)
-		_ = conn.SetDeadline(m.ctx.Now().Add(switchLimit))
+		_ = conn.SetDeadline(r.Server.Now().Add(switchLimit))
 		return standby.Yield(conn, func() (string, error) {
-			if err := m.writeBackup(m.ctx, file, stopLimit); err != nil {
+			if err := r.writeBackup(r.Lifetime, file, stopLimit); err != nil {
 				return "", err
 			}
-			if err := m.updateProfile(m.ctx); err != nil { // releaseItems depends on it
+			if err := r.Profiles.UpdateOwn(r.Lifetime); err != nil { // releaseItems depends on it
 				return "", fault.Hint(err, "on the manager: iwx-cluster-setup profile")
 			}
 			for took := wait.Stopwatch(); ; {
-				if err := m.checkWrites(m.ctx); err == nil || took() > writePatience || wait.Sleep(m.ctx, writeCheck) != nil {
+				if err := r.checkWrites(r.Lifetime); err == nil || took() > writePatience || wait.Sleep(r.Lifetime, writeCheck) != nil {
 					return file, err
 				}
 			}

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/site/weblog"
@@ -32,12 +31,12 @@ func TestTrafficIsSentOnce(t *testing.T) {
 			}
 		}
 		sent := 0
-		one := &traffic{
-			daemonBase: &daemonBase{Server: &local.Server{Paths: paths}, ctx: &cli.Context{Context: t.Context(), Now: time.Now}},
-			to:         func() uint64 { return 1 },
-			send:       func(_ context.Context, req *cluster.TrafficRequest) error { sent += len(req.Traffic); return nil },
+		one := &TrafficCounter{
+			Server: &local.Server{Paths: paths, Caller: local.Caller{Now: time.Now}},
+			To:     func() uint64 { return 1 },
+			Send:   func(_ context.Context, req *cluster.TrafficRequest) error { sent += len(req.Traffic); return nil },
 		}
-		if err := one.once(t.Context()); err != nil || sent != want {
+		if err := one.Count(t.Context()); err != nil || sent != want {
 			t.Errorf("run %d has sent %d (%v), want %d", i, sent, err, want)
 		}
 	}

@@ -1,0 +1,153 @@
+package queued
+
+import (
+	"context"
+	"net/netip"
+	"path/filepath"
+	"time"
+
+	"iwx/lib/converge/nfs"
+	"iwx/lib/lb/vip"
+	"iwx/lib/local"
+	"iwx/lib/mail/mailserver"
+	dnsops "iwx/lib/ops/dns"
+	"iwx/lib/ops/node/maintenance"
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/reserve"
+)
+
+// This file lists what the daemon runs. The duties are started in this order, each in its own goroutine, and none waits
+// for an earlier one. They are all stopped together. Whatever must be finished before they start is in serve.
+
+// duty is work with a loop of its own. An error from run ends the daemon.
+func duty(name string, run func(context.Context) error) daemon.Member {
+	return daemon.Member{Name: name, Run: run}
+}
+
+// periodic calls do at the start and after each pause. An error or a panic is only logged, under the message failure.
+func (d *daemonBase) periodic(name string, pause daemon.Pause, do func(context.Context) error, failure string) daemon.Member {
+	return duty(name, func(ctx context.Context) error { return daemon.Repeat(ctx, d.log, failure, pause, do) })
+}
+
+// duties returns what the manager runs.
+func (m *managerDaemon) duties() []daemon.Member {
+	s, log, known, switching := m.Server, m.log, m.profiles.Last, m.role.Switching
+	bans := &BanExpiry{Server: s, Cluster: known, Switching: switching}
+	primary := &Primary{Server: s, Log: log, Rules: m.rules, Cluster: known, Role: m.role}
+	page := &SelfTestPage{Server: s, Tester: m.selfTest, Cluster: known, Members: m.rules.Members, Switching: switching}
+	askParents := func(ctx context.Context) error { return dnsops.AskParents(ctx, s) }
+	endLockGrace := func(context.Context) error {
+		if s.LatestConfig().Storage.Server != "" { // Another server exports the shares.
+			return nil
+		}
+		return nfs.EndLockGrace(filepath.Join("/", s.Root))
+	}
+	return append([]daemon.Member{
+		duty("api", m.front.Serve),
+		duty("iwx-api", m.front.Run),
+		duty("channels", m.serveChannels),
+		duty("purge relay", func(ctx context.Context) error { return m.purges.CallNodes(ctx, m.rules.Members) }),
+		m.periodic("bans", daemon.Every(2*time.Second), bans.Lift, "cannot lift expired bans"),
+		duty("members", m.front.Follow),
+		duty("watch", m.watch),
+		duty("database accounts", (&Admitter{Server: s, Log: log, Rules: m.rules}).Run),
+		duty("query limit", (&QueryLimiter{Server: s, Log: log}).Run),
+		duty("pools", m.pools.Run),
+		duty("jobs", m.jobs.Run),
+		duty("mail guard", func(ctx context.Context) error { return mailserver.RunGuard(ctx, s.Root, m.rules.Guard) }),
+		duty("lease", func(ctx context.Context) error { return m.jobs.RenewLease(ctx, m.rules) }),
+		duty("mounts", m.mounts.Run),
+		duty("certificates", m.renewer.Run),
+		m.periodic("DS records", daemon.About(time.Hour), askParents, "cannot look up DS records"),
+		duty("site cleanup", m.renewer.Tidy),
+		m.periodic("traffic", daemon.About(trafficEvery), m.traffic.Count, "cannot count site requests"),
+		duty("disk usage", (&Meter{Server: s, Log: log, Promoting: Promoting}).Run),
+		duty("changes", m.shares.Watch),
+		m.periodic("flush", daemon.Every(time.Second).OnError(time.Minute), m.shares.Flush, "cannot write the shares to disk"),
+		m.periodic("lock grace", daemon.Every(time.Second).OnError(time.Minute), endLockGrace, "cannot end the grace period of lockd"),
+		duty("first backup", m.backup.Run),
+		duty("another manager", m.lookout.Run),
+		duty("primary", primary.KeepWritable),
+		duty("health", primary.Monitor),
+		duty("shutdown", (&Announcer{Sandboxed: s.Sandboxed(), Log: log, Keeper: m.keeper}).Run),
+		duty("alerts", ManagerAlerter(s, log, m.rules.Members, switching).Run),
+		duty("self-test", m.selfTest.Run),
+		m.periodic("self-test page", daemon.Every(time.Second), page.Update, "cannot set up the self-test"),
+		duty("readiness", (&Readiness{Server: s, Log: log, Keeper: m.keeper, Mounts: m.mounts.Health}).Run),
+	}, m.commonDuties()...)
+}
+
+// trafficEvery is how often a server counts the requests for its sites.
+const trafficEvery = 5 * time.Minute
+
+// duties returns what a node runs.
+func (n *nodeDaemon) duties() []daemon.Member {
+	s, log := n.Server, n.log
+	return append([]daemon.Member{
+		duty("replay", n.replayer.Run),
+		duty("fetch", n.fetcher.Run),
+		duty("report", n.reporter.Run),
+		duty("mounts", n.mounts.Run),
+		duty("self-test", n.selfTest.Run),
+		duty("pulse", n.pulse.Run),
+		duty("sites", n.sites.Run),
+		duty("readiness", (&Readiness{Server: s, Log: log, Keeper: n.keeper, Mounts: n.mounts.Health, HasBaseline: n.hasBaseline}).Run),
+		duty("wake", n.wake),
+		duty("tell", n.showStatus),
+		duty("path tests", n.pathTests.Run),
+		duty("jobs", n.jobs.Run),
+		duty("channel", n.serveChannel),
+		duty("logs", n.logs.Run),
+		duty("mail guard", (&Guard{Server: s, Log: log, Creds: n.certificate.Creds}).Run),
+		duty("mail limits", n.mailLoad.Run),
+		duty("traffic", func(ctx context.Context) error {
+			if n.replayer.WaitLoaded(ctx) != nil { // The counter needs the epoch.
+				return nil
+			}
+			return daemon.Repeat(ctx, log, "cannot count site requests", daemon.About(trafficEvery), n.traffic.Count)
+		}),
+		duty("facts", n.facts.Run),
+
+		// These are the standby's. Every node starts them, since its profile can make it the standby at any time. The
+		// witness takes part in "failover" too.
+		duty("mirror", n.copier.CopyFiles),
+		n.periodic("replica", daemon.Every(5*time.Second), n.copier.ResumeReplica, "cannot resume the replica"),
+		duty("new mail", n.copier.CopyNewMail),
+		duty("failover", n.sentry.Run),
+		duty("fence test", n.sentry.TestFence),
+
+		duty("alerts", n.sentry.Alerter().Run),
+		duty("leave", n.departure.Run),
+	}, n.commonDuties()...)
+}
+
+// commonDuties returns what every server runs.
+func (d *daemonBase) commonDuties() []daemon.Member {
+	s, log := d.Server, d.log
+	units, pipes := &UnitWatcher{Server: s, Log: log}, &PipeWatcher{Root: s.Root, Now: s.Now, Log: log}
+	list := []daemon.Member{
+		d.watchdog.Member(),
+		duty("state", func(ctx context.Context) error { return s.KeepState(ctx, log, s.Now, local.Rescue) }),
+		daemon.Reloader(log, d.reload),
+		duty("renew", d.certificate.Run),
+		d.periodic("prune", daemon.Every(time.Hour), (&Pruner{Server: s, Log: log}).Prune, "cannot remove old history"),
+		duty("profile", d.keeper.Run),
+		duty("reloads", d.reloader.Run),
+		d.periodic("units", daemon.Every(time.Second).OnError(time.Minute), units.Check, "cannot run the PHP of sites"),
+		duty("purges", d.purges.Listen),
+		d.periodic("pipes", daemon.Every(time.Second), pipes.Check, "cannot unblock web server workers"),
+		d.periodic("packages", daemon.Every(5*time.Second), (&maintenance.Watcher{Paths: s.Paths}).Check, "cannot check for replaced code"),
+	}
+	if s.Sandboxed() {
+		return list
+	}
+	// Check the profile when somebody removes one of its virtual IPs from an interface.
+	vips := &vip.Watcher{Log: log, OnMissing: d.keeper.CheckNow, Wanted: func(ctx context.Context) ([]netip.Addr, error) {
+		saved, err := s.Store.Profile().Load(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return vip.Of(saved.Desired.Document), nil
+	}}
+	return append(list, duty("addresses", vips.Run), duty("ballast", reserve.Ballast{Dir: s.Reserve, Log: log}.Run))
+}

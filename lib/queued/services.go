@@ -1,0 +1,109 @@
+package queued
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/channel"
+	"iwx/lib/converge/nfs"
+	"iwx/lib/nodestatus/logs"
+	"iwx/lib/ops/node/adhoc"
+	"iwx/lib/queue"
+	"iwx/lib/queue/attempt"
+	"iwx/lib/site"
+	"iwx/lib/site/unit"
+	"iwx/lib/site/weblog"
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/systemd"
+)
+
+// services returns what this server does for tools on the manager, outside the queue. The caller calls end.
+func (d *daemonBase) services() (services channel.Services, end func()) {
+	var mu sync.Mutex
+	var streamer *attempt.Streamer // made at the first command
+	resolver := d.resolver()
+	executor := &adhoc.Executor{
+		Now: d.ctx.Now, Log: d.log,
+		Spec: func(id string, c *queue.Command) (attempt.Spec, error) {
+			return resolver.Resolve(c, 1, "IWX_EXEC_ID="+id)
+		},
+		Streamer: func() (_ *attempt.Streamer, err error) {
+			mu.Lock()
+			defer mu.Unlock()
+			if streamer == nil {
+				streamer, err = d.newStreamer()
+			}
+			return streamer, err
+		},
+	}
+	services = channel.Services{
+		adhoc.Service: executor.Serve,
+		logs.Service:  logs.Serve(d.Server),
+		weblog.CostService: channel.Answering(func(ctx context.Context, r weblog.CostRequest) weblog.Costs {
+			return weblog.ReadCosts(ctx, d.Root, r, d.ctx.Now())
+		}),
+		unit.RunningService: channel.Answering(func(_ context.Context, domain string) string {
+			if _, err := site.ParseDomain(domain); err != nil || !unit.On(d.Root, nil).Runs(domain) {
+				return ""
+			}
+			return d.Identity.Name
+		}),
+		unit.StartService: channel.Answering(unit.On(d.Root, nil).AwaitStart),
+		unit.CacheService: channel.Answering(d.purges.AskCache),
+		Service:           d.purges.Serve,
+		nfs.WriteService: channel.Answering(func(ctx context.Context, r nfs.WriteRequest) string {
+			if err := (nfs.Sharing{Command: command.Run, Dir: d.Run}).WriteOnNode(ctx, r); err != nil {
+				return fault.Message(err)
+			}
+			return ""
+		}),
+		cluster.OutputService: channel.Answering(func(_ context.Context, op queue.OpID) attempt.SoFar {
+			return attempt.OutputSoFar(d.Attempts, op.Epoch, op.Seq)
+		}),
+	}
+	return services, func() {
+		mu.Lock()
+		defer mu.Unlock()
+		if streamer != nil {
+			streamer.Close()
+		}
+	}
+}
+
+func (d *daemonBase) resolver() *Resolver {
+	program, _ := os.Executable() // without it, commands find the tools in the usual directories only
+	return &Resolver{Root: d.Root, Node: d.Identity.Name, Program: program}
+}
+
+// newStreamer is newRunner for iwx-node exec. Its files are in the run directory, so that it works with a full disk.
+func (d *daemonBase) newStreamer() (*attempt.Streamer, error) {
+	libexec, err := host.LibexecDir()
+	if err != nil {
+		return nil, err
+	}
+	var units attempt.Units
+	if host.SystemdRunning() && !d.Sandboxed() {
+		units = systemd.NewTransient()
+	}
+	return attempt.NewStreamer(filepath.Join(d.Run, "exec"), filepath.Join(libexec, "iwx-attempt"), units)
+}
+
+// serveChannels connects tools to the servers until ctx ends.
+func (m *managerDaemon) serveChannels(ctx context.Context) error {
+	services, end := m.services()
+	defer end()
+	m.hub.Services = services
+	return m.hub.Serve(ctx, m.Run)
+}
+
+// serveChannel answers the manager's calls until ctx ends.
+func (n *nodeDaemon) serveChannel(ctx context.Context) error {
+	services, end := n.services()
+	defer end()
+	return n.link.Run(ctx, services)
+}
