@@ -7,11 +7,18 @@ import (
 	"time"
 
 	"iwx/lib/converge/nfs"
+	"iwx/lib/database"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/balancer"
 	dnsops "iwx/lib/ops/dns"
+	"iwx/lib/ops/mail/mailnode"
 	"iwx/lib/ops/node/maintenance"
+	"iwx/lib/ops/sites/disk"
+	"iwx/lib/ops/sites/upkeep"
+	"iwx/lib/ops/status"
+	"iwx/lib/ops/takeover/handover"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/reserve"
 )
@@ -32,9 +39,9 @@ func (d *daemonBase) periodic(name string, pause daemon.Pause, do func(context.C
 // duties returns what the manager runs.
 func (m *managerDaemon) duties() []daemon.Member {
 	s, log, known, switching := m.Server, m.log, m.profiles.Last, m.role.Switching
-	bans := &BanExpiry{Server: s, Cluster: known, Switching: switching}
-	primary := &Primary{Server: s, Log: log, Rules: m.rules, Cluster: known, Role: m.role}
-	page := &SelfTestPage{Server: s, Tester: m.selfTest, Cluster: known, Members: m.rules.Members, Switching: switching}
+	bans := &balancer.BanExpiry{Server: s, Cluster: known, Switching: switching}
+	primary := &handover.Primary{Server: s, Log: log, Rules: m.rules, Cluster: known, Role: m.role}
+	page := &upkeep.SelfTestPage{Server: s, Tester: m.selfTest, Cluster: known, Members: m.rules.Members, Switching: switching}
 	askParents := func(ctx context.Context) error { return dnsops.AskParents(ctx, s) }
 	endLockGrace := func(context.Context) error {
 		if s.LatestConfig().Storage.Server != "" { // Another server exports the shares.
@@ -50,8 +57,8 @@ func (m *managerDaemon) duties() []daemon.Member {
 		m.periodic("bans", daemon.Every(2*time.Second), bans.Lift, "cannot lift expired bans"),
 		duty("members", m.front.Follow),
 		duty("watch", m.watch),
-		duty("database accounts", (&Admitter{Server: s, Log: log, Rules: m.rules}).Run),
-		duty("query limit", (&QueryLimiter{Server: s, Log: log}).Run),
+		duty("database accounts", (&database.Admitter{Server: s, Log: log, Rules: m.rules}).Run),
+		duty("query limit", (&database.QueryLimiter{Server: s, Log: log}).Run),
 		duty("pools", m.pools.Run),
 		duty("jobs", m.jobs.Run),
 		duty("mail guard", func(ctx context.Context) error { return mailserver.RunGuard(ctx, s.Root, m.rules.Guard) }),
@@ -61,7 +68,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 		m.periodic("DS records", daemon.About(time.Hour), askParents, "cannot look up DS records"),
 		duty("site cleanup", m.renewer.Tidy),
 		m.periodic("traffic", daemon.About(trafficEvery), m.traffic.Count, "cannot count site requests"),
-		duty("disk usage", (&Meter{Server: s, Log: log, Promoting: Promoting}).Run),
+		duty("disk usage", (&disk.Meter{Server: s, Log: log, Promoting: handover.Promoting}).Run),
 		duty("changes", m.shares.Watch),
 		m.periodic("flush", daemon.Every(time.Second).OnError(time.Minute), m.shares.Flush, "cannot write the shares to disk"),
 		m.periodic("lock grace", daemon.Every(time.Second).OnError(time.Minute), endLockGrace, "cannot end the grace period of lockd"),
@@ -69,11 +76,11 @@ func (m *managerDaemon) duties() []daemon.Member {
 		duty("another manager", m.lookout.Run),
 		duty("primary", primary.KeepWritable),
 		duty("health", primary.Monitor),
-		duty("shutdown", (&Announcer{Sandboxed: s.Sandboxed(), Log: log, Keeper: m.keeper}).Run),
-		duty("alerts", ManagerAlerter(s, log, m.rules.Members, switching).Run),
+		duty("shutdown", (&handover.Announcer{Sandboxed: s.Sandboxed(), Log: log, Keeper: m.keeper}).Run),
+		duty("alerts", status.ManagerAlerter(s, log, m.rules.Members, switching).Run),
 		duty("self-test", m.selfTest.Run),
 		m.periodic("self-test page", daemon.Every(time.Second), page.Update, "cannot set up the self-test"),
-		duty("readiness", (&Readiness{Server: s, Log: log, Keeper: m.keeper, Mounts: m.mounts.Health}).Run),
+		duty("readiness", (&balancer.Readiness{Server: s, Log: log, Keeper: m.keeper, Mounts: m.mounts.Health}).Run),
 	}, m.commonDuties()...)
 }
 
@@ -91,14 +98,14 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		duty("self-test", n.selfTest.Run),
 		duty("pulse", n.pulse.Run),
 		duty("sites", n.sites.Run),
-		duty("readiness", (&Readiness{Server: s, Log: log, Keeper: n.keeper, Mounts: n.mounts.Health, HasBaseline: n.hasBaseline}).Run),
+		duty("readiness", (&balancer.Readiness{Server: s, Log: log, Keeper: n.keeper, Mounts: n.mounts.Health, HasBaseline: n.hasBaseline}).Run),
 		duty("wake", n.wake),
 		duty("tell", n.showStatus),
 		duty("path tests", n.pathTests.Run),
 		duty("jobs", n.jobs.Run),
 		duty("channel", n.serveChannel),
 		duty("logs", n.logs.Run),
-		duty("mail guard", (&Guard{Server: s, Log: log, Creds: n.certificate.Creds}).Run),
+		duty("mail guard", (&mailnode.Guard{Server: s, Log: log, Creds: n.certificate.Creds}).Run),
 		duty("mail limits", n.mailLoad.Run),
 		duty("traffic", func(ctx context.Context) error {
 			if n.replayer.WaitLoaded(ctx) != nil { // The counter needs the epoch.
@@ -124,13 +131,13 @@ func (n *nodeDaemon) duties() []daemon.Member {
 // commonDuties returns what every server runs.
 func (d *daemonBase) commonDuties() []daemon.Member {
 	s, log := d.Server, d.log
-	units, pipes := &UnitWatcher{Server: s, Log: log}, &PipeWatcher{Root: s.Root, Now: s.Now, Log: log}
+	units, pipes := &upkeep.UnitWatcher{Server: s, Log: log}, &upkeep.PipeWatcher{Root: s.Root, Now: s.Now, Log: log}
 	list := []daemon.Member{
 		d.watchdog.Member(),
 		duty("state", func(ctx context.Context) error { return s.KeepState(ctx, log, s.Now, local.Rescue) }),
 		daemon.Reloader(log, d.reload),
 		duty("renew", d.certificate.Run),
-		d.periodic("prune", daemon.Every(time.Hour), (&Pruner{Server: s, Log: log}).Prune, "cannot remove old history"),
+		d.periodic("prune", daemon.Every(time.Hour), (&local.Pruner{Server: s, Log: log}).Prune, "cannot remove old history"),
 		duty("profile", d.keeper.Run),
 		duty("reloads", d.reloader.Run),
 		d.periodic("units", daemon.Every(time.Second).OnError(time.Minute), units.Check, "cannot run the PHP of sites"),

@@ -13,11 +13,19 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/channel"
 	"iwx/lib/cluster/pki"
+	"iwx/lib/cluster/standby"
 	"iwx/lib/desired"
 	"iwx/lib/local"
+	"iwx/lib/local/front"
 	"iwx/lib/mail/guard"
+	"iwx/lib/nodestatus/logs"
+	"iwx/lib/ops/balancer"
+	"iwx/lib/ops/setup"
 	"iwx/lib/ops/setup/feature"
+	"iwx/lib/ops/sites/upkeep"
 	"iwx/lib/ops/takeover"
+	"iwx/lib/ops/takeover/handover"
+	"iwx/lib/ops/takeover/mirror"
 	"iwx/lib/site/job"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
@@ -38,16 +46,16 @@ const (
 type managerDaemon struct {
 	*daemonBase
 	rules    *cluster.Manager
-	profiles *Profiles
-	role     *Role
-	lookout  *Lookout
-	shares   *Shares
-	backup   *EarlyBackup
-	pools    *RollingPools
-	jobs     *CronJobs
-	renewer  *Renewer
-	traffic  *TrafficCounter
-	front    *Supervisor
+	profiles *desired.Profiles
+	role     *handover.Role
+	lookout  *handover.Lookout
+	shares   *mirror.Shares
+	backup   *setup.EarlyBackup
+	pools    *balancer.RollingPools
+	jobs     *upkeep.CronJobs
+	renewer  *upkeep.Renewer
+	traffic  *logs.TrafficCounter
+	front    *front.Supervisor
 	hub      *channel.Hub
 	worker   *daemon.Worker
 	served   *local.Served
@@ -87,7 +95,7 @@ func (d *daemonBase) newRules(c *cli.Context) (*cluster.Manager, error) {
 		Store: d.Store, Signer: &cluster.Keys{CA: ca, Log: logKey, Cluster: d.Identity.ClusterID, Now: c.Now},
 		Identity: d.Identity, Facts: facts,
 		Version: suite.Version, Now: c.Now, Log: d.log,
-		Pulse: ForwardPulse(d.Paths, d.log), OpenBackup: desired.Shelf(d.Server).Open,
+		Pulse: balancer.ForwardPulse(d.Paths, d.log), OpenBackup: desired.Shelf(d.Server).Open,
 		SiteCertificate: d.Store.SiteCertificate, MailDirectory: d.Store.Mail,
 	}
 	rules.Health.Store(&takeover.OpenMonitor(d.Server).Health)
@@ -110,29 +118,29 @@ func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 	}
 	m, s, log := &managerDaemon{daemonBase: d, rules: rules}, d.Server, d.log
 	began := uint64(c.Now().UnixMilli())
-	m.traffic = &TrafficCounter{Server: s, To: func() uint64 { return began }, Send: func(ctx context.Context, req *cluster.TrafficRequest) error {
+	m.traffic = &logs.TrafficCounter{Server: s, To: func() uint64 { return began }, Send: func(ctx context.Context, req *cluster.TrafficRequest) error {
 		return s.Store.SaveTraffic(ctx, "", c.Now(), req)
 	}}
-	m.profiles = &Profiles{Lifetime: c, Server: s, Rules: rules, Keeper: d.keeper}
-	m.role = &Role{Lifetime: c, Server: s, Log: log, Rules: rules, Profiles: m.profiles, Tool: d.toolCommand, CountRequests: m.traffic.Count}
-	m.lookout = &Lookout{Server: s, Log: log, Rules: rules, Role: m.role}
-	m.shares = &Shares{Server: s, Log: log, Cluster: m.profiles.Last}
-	m.backup = &EarlyBackup{Server: s, Log: log, Due: wait.NewSignal()}
-	m.pools = &RollingPools{Server: s, Log: log, Rules: rules, Watchdog: d.watchdog}
-	m.renewer = &Renewer{Server: s, Log: log, Tool: d.toolCommand, Changed: wait.NewSignal()}
-	m.front = &Supervisor{Server: s, Log: log, Level: d.level, Rules: rules, Certificate: d.certificate, Tool: d.toolCommand}
-	source := &Source{Lifetime: c, Server: s, Log: log, Members: rules.Members, Profiles: m.profiles, Role: m.role, Shares: m.shares, NewKey: m.backup.Due.Set}
+	m.profiles = &desired.Profiles{Lifetime: c, Server: s, Rules: rules, Keeper: d.keeper}
+	m.role = &handover.Role{Lifetime: c, Server: s, Log: log, Rules: rules, Profiles: m.profiles, Tool: d.toolCommand, CountRequests: m.traffic.Count}
+	m.lookout = &handover.Lookout{Server: s, Log: log, Rules: rules, Role: m.role}
+	m.shares = &mirror.Shares{Server: s, Log: log, Cluster: m.profiles.Last}
+	m.backup = &setup.EarlyBackup{Server: s, Log: log, Due: wait.NewSignal()}
+	m.pools = &balancer.RollingPools{Server: s, Log: log, Rules: rules, Watchdog: d.watchdog}
+	m.renewer = &upkeep.Renewer{Server: s, Log: log, Tool: d.toolCommand, Changed: wait.NewSignal()}
+	m.front = &front.Supervisor{Server: s, Log: log, Level: d.level, Rules: rules, Certificate: d.certificate, Tool: d.toolCommand}
+	source := &mirror.Source{Lifetime: c, Server: s, Log: log, Members: rules.Members, Profiles: m.profiles, Role: m.role, Shares: m.shares, NewKey: m.backup.Due.Set}
 	rules.Profiles, rules.Mirror, rules.Balancer = m.profiles.OfNodes, source.Serve, m.pools
 	d.reloader.Turns.Ask = func(ctx context.Context, req *cluster.ReloadRequest) (*cluster.ReloadAnswer, error) {
 		return rules.Reload(ctx, "", req)
 	}
-	if m.hub, err = NewHub(rules, log); err != nil {
+	if m.hub, err = channel.NewHub(rules, log); err != nil {
 		return nil, err
 	}
 	rules.Channel = func(node string) (*os.File, error) {
-		return Converse(c, log, "a node's channel", func(conn *os.File) error { return m.hub.Attach(c, node, conn) })
+		return standby.Converse(c, log, "a node's channel", func(conn *os.File) error { return m.hub.Attach(c, node, conn) })
 	}
-	if m.jobs, err = NewCronJobs(s, log, func() bool { return !m.role.Switching() }); err != nil {
+	if m.jobs, err = upkeep.NewCronJobs(s, log, func() bool { return !m.role.Switching() }); err != nil {
 		return nil, err
 	}
 
@@ -147,7 +155,7 @@ func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 // serve runs the manager's daemon until ctx ends. It first undoes a switch that an earlier daemon has left
 // unfinished, and fails if another manager has replaced this one.
 func (m *managerDaemon) serve(ctx context.Context) error {
-	if err := ResumeTakeover(ctx, m.Server); err != nil {
+	if err := handover.ResumeTakeover(ctx, m.Server); err != nil {
 		return err
 	}
 	if err := m.rules.Refresh(ctx); err != nil {
@@ -200,7 +208,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 	defer poll.Stop()
 	defer sweep.Stop()
 	tries := wait.Backoff{First: pollEvery, Max: 20 * time.Second}
-	recorder := &ChangeRecorder{Server: m.Server}
+	recorder := &setup.ChangeRecorder{Server: m.Server}
 	var seen int64   // the version of the state that the rules have
 	pending := false // applyChange has not succeeded since the last change
 	for {

@@ -20,7 +20,15 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/lb/pulse"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/nodestatus/logs"
+	"iwx/lib/ops/balancer"
+	"iwx/lib/ops/balancer/pathtest"
+	"iwx/lib/ops/mail/mailnode"
 	"iwx/lib/ops/node/maintenance"
+	"iwx/lib/ops/setup"
+	"iwx/lib/ops/sites/upkeep"
+	"iwx/lib/ops/takeover/mirror"
+	"iwx/lib/ops/takeover/sentry"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/sys/daemon"
@@ -40,18 +48,18 @@ type nodeDaemon struct {
 	replayer  *replay.Replayer
 	fetcher   *replay.Fetcher
 	reporter  *replay.Reporter
-	facts     *FactWatcher
+	facts     *replay.FactWatcher
 	pulse     *pulse.Watcher
-	sites     *SiteWatcher
-	departure *Departure
-	pathTests *Participant
-	logs      *Responder
-	jobs      *CronJobs
-	link      *Link
-	traffic   *TrafficCounter
-	mailLoad  *LoadWatcher
-	copier    *Copier
-	sentry    *Sentry
+	sites     *desired.SiteWatcher
+	departure *setup.Departure
+	pathTests *pathtest.Participant
+	logs      *logs.Responder
+	jobs      *upkeep.CronJobs
+	link      *channel.Link
+	traffic   *logs.TrafficCounter
+	mailLoad  *mailnode.LoadWatcher
+	copier    *mirror.Copier
+	sentry    *sentry.Sentry
 	serving   bool // false with --once, which opens no channel
 }
 
@@ -95,33 +103,33 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 		Now:      c.Now, Log: d.log,
 	}
 	s, log, changed := d.Server, d.log, n.replayer.WakeReporter
-	n.facts = WatchFacts(d.Root, id.Address, log)
+	n.facts = replay.WatchFacts(d.Root, id.Address, log)
 	n.mounts.OnStale = d.keeper.Retry
-	n.link = NewLink(channel.Node{TLS: pki.NodeChannel(id.LogKey, d.certificate.Creds), Log: log},
+	n.link = channel.NewLink(channel.Node{TLS: pki.NodeChannel(id.LogKey, d.certificate.Creds), Log: log},
 		func(ctx context.Context) (io.ReadWriteCloser, error) { return n.client.Channel(ctx, instance) })
 	n.fetcher.Epoch = func(epoch uint64) {
 		n.mounts.SetEpoch(epoch)
 		n.link.Heard(epoch)
 	}
-	n.pulse = NodePulse(s, d.keeper, n.client, instance)
+	n.pulse = balancer.NodePulse(s, d.keeper, n.client, instance)
 	n.pulse.Log, n.pulse.Alive, n.pulse.SelfTest = log, d.watchdog.Worker("pulse", stuckAfter).Alive, d.selfTest.Latest
 	n.reporter = &replay.Reporter{
 		Manager: n.client, Replayer: n.replayer, Profile: d.keeper, Mounts: n.mounts, Facts: n.facts, Instance: instance, Log: d.log,
 	}
-	n.sites = (&SiteWatcher{Server: s, Log: log, Replayer: n.replayer, Mounts: n.mounts.Health}).Init()
-	n.pathTests = &Participant{Sandboxed: s.Sandboxed(), Log: log, Changed: changed, Wake: wait.NewSignal()}
-	n.logs = &Responder{Server: s, Log: log, Changed: changed, Wake: wait.NewSignal()}
-	n.traffic = &TrafficCounter{Server: s, To: func() uint64 { return n.replayer.Status().Epoch }, Send: func(ctx context.Context, req *cluster.TrafficRequest) error {
+	n.sites = (&desired.SiteWatcher{Server: s, Log: log, Replayer: n.replayer, Mounts: n.mounts.Health}).Init()
+	n.pathTests = &pathtest.Participant{Sandboxed: s.Sandboxed(), Log: log, Changed: changed, Wake: wait.NewSignal()}
+	n.logs = &logs.Responder{Server: s, Log: log, Changed: changed, Wake: wait.NewSignal()}
+	n.traffic = &logs.TrafficCounter{Server: s, To: func() uint64 { return n.replayer.Status().Epoch }, Send: func(ctx context.Context, req *cluster.TrafficRequest) error {
 		req.Instance = instance
 		return n.client.Traffic(ctx, req)
 	}}
-	n.departure = &Departure{Server: s, Log: log, Client: n.client, Keeper: d.keeper, Replayer: n.replayer, Reporter: n.reporter,
+	n.departure = &setup.Departure{Server: s, Log: log, Client: n.client, Keeper: d.keeper, Replayer: n.replayer, Reporter: n.reporter,
 		CountRequests: n.traffic.Count, Ordered: make(chan struct{})}
-	n.mailLoad = &LoadWatcher{Server: s, Changed: changed}
-	n.copier = &Copier{Server: s, Log: log, Client: n.client, Keeper: d.keeper, Replayer: n.replayer}
-	n.sentry = (&Sentry{Server: s, Log: log, Keeper: d.keeper, Changed: changed}).Init()
+	n.mailLoad = &mailnode.LoadWatcher{Server: s, Changed: changed}
+	n.copier = &mirror.Copier{Server: s, Log: log, Client: n.client, Keeper: d.keeper, Replayer: n.replayer}
+	n.sentry = (&sentry.Sentry{Server: s, Log: log, Keeper: d.keeper, Changed: changed}).Init()
 	n.reporter.Extend = n.extend
-	if n.jobs, err = NewCronJobs(s, log, func() bool { return n.hasBaseline() && converge.WorstMount(n.mounts.Health()) == nil }); err != nil {
+	if n.jobs, err = upkeep.NewCronJobs(s, log, func() bool { return n.hasBaseline() && converge.WorstMount(n.mounts.Health()) == nil }); err != nil {
 		return nil, err
 	}
 
@@ -190,7 +198,7 @@ func (n *nodeDaemon) serve() error {
 	n.fetcher.Jobs = n.jobs // not with --once: a lease has to be renewed
 	n.serving = true
 	err := daemon.RunWithin(n.ctx, n.log, nodeGrace, n.duties()...)
-	if errors.Is(err, ErrLeft) {
+	if errors.Is(err, setup.ErrLeft) {
 		return n.departure.UndoSetup(n.ctx)
 	}
 	return err

@@ -15,6 +15,8 @@ import (
 	"iwx/lib/converge/nfs"
 	"iwx/lib/desired"
 	"iwx/lib/local"
+	"iwx/lib/ops/sites/purge"
+	"iwx/lib/ops/sites/upkeep"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
@@ -83,12 +85,12 @@ type daemonBase struct {
 	waker    *daemon.Waker
 	lock     io.Closer
 
-	certificate *CertificateKeeper
+	certificate *local.CertificateKeeper
 	keeper      *converge.Keeper
 	mounts      *nfs.Watcher
-	reloader    *Reloader
-	purges      *Relay
-	selfTest    *SelfTester
+	reloader    *desired.Reloader
+	purges      *purge.Relay
+	selfTest    *upkeep.SelfTester
 }
 
 // daemonName is the name of the daemon's unit, for its panic count.
@@ -123,20 +125,20 @@ func begin(c *cli.Context, s *local.Server) (*daemonBase, error) {
 		d.lock.Close()
 		return nil, err
 	}
-	d.certificate, err = NewCertificateKeeper(s, d.log) // from now on, a renewal by a tool wakes this daemon
+	d.certificate, err = local.NewCertificateKeeper(s, d.log) // from now on, a renewal by a tool wakes this daemon
 	if err != nil {
 		d.end()
 		return nil, err
 	}
-	turns := &Turns{NodeID: s.Identity.NodeID, Now: c.Now}
+	turns := &desired.Turns{NodeID: s.Identity.NodeID, Now: c.Now}
 	if d.keeper, err = converge.NewKeeper(c, desired.Converger(s, c.Now, d.log, turns.Take)); err != nil {
 		d.end()
 		return nil, err
 	}
 	d.mounts = desired.NewWatcher(s.Store, c.Now, d.log)
-	d.reloader = &Reloader{Server: s, Log: d.log, Keeper: d.keeper, Turns: turns}
-	d.purges = &Relay{Server: s, Log: d.log}
-	d.selfTest = &SelfTester{Server: s, Log: d.log, Keeper: d.keeper, Mounts: d.mounts.Health}
+	d.reloader = &desired.Reloader{Server: s, Log: d.log, Keeper: d.keeper, Turns: turns}
+	d.purges = &purge.Relay{Server: s, Log: d.log}
+	d.selfTest = &upkeep.SelfTester{Server: s, Log: d.log, Keeper: d.keeper, Mounts: d.mounts.Health}
 	return d, nil
 }
 

@@ -8,9 +8,11 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/channel"
+	"iwx/lib/cluster/replay"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/nodestatus/logs"
 	"iwx/lib/ops/node/adhoc"
+	"iwx/lib/ops/sites/purge"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/site"
@@ -55,7 +57,7 @@ func (d *daemonBase) services() (services channel.Services, end func()) {
 		}),
 		unit.StartService: channel.Answering(unit.On(d.Root, nil).AwaitStart),
 		unit.CacheService: channel.Answering(d.purges.AskCache),
-		Service:           d.purges.Serve,
+		purge.Service:     d.purges.Serve,
 		nfs.WriteService: channel.Answering(func(ctx context.Context, r nfs.WriteRequest) string {
 			if err := (nfs.Sharing{Command: command.Run, Dir: d.Run}).WriteOnNode(ctx, r); err != nil {
 				return fault.Message(err)
@@ -75,9 +77,9 @@ func (d *daemonBase) services() (services channel.Services, end func()) {
 	}
 }
 
-func (d *daemonBase) resolver() *Resolver {
+func (d *daemonBase) resolver() *replay.Resolver {
 	program, _ := os.Executable() // without it, commands find the tools in the usual directories only
-	return &Resolver{Root: d.Root, Node: d.Identity.Name, Program: program}
+	return &replay.Resolver{Root: d.Root, Node: d.Identity.Name, Program: program}
 }
 
 // newStreamer is newRunner for iwx-node exec. Its files are in the run directory, so that it works with a full disk.

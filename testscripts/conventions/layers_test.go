@@ -48,7 +48,7 @@ func layers() [][]string {
 		// the cluster's data, in SQLite
 		{"lib/state"},
 		// the server that a tool runs on
-		{"lib/local", "lib/local/teardown", "lib/local/held"},
+		{"lib/local", "lib/local/teardown", "lib/local/held", "lib/local/front"},
 		// MariaDB and restic
 		{"lib/database", "lib/snapshot"},
 		// the desired and the observed state
@@ -57,8 +57,12 @@ func layers() [][]string {
 		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer"},
 		// setting up and inspecting a server, and making it the manager
 		{"lib/ops/node/adhoc", "lib/ops/setup/feature", "lib/ops/balancer/engines", "lib/ops/node/sshinstall", "lib/ops/node/maintenance", "lib/ops/setup", "lib/ops/dns", "lib/ops/sites/disk", "lib/ops/status", "lib/ops/takeover"},
+		// the daemon's part in takeovers
+		{"lib/ops/takeover/handover", "lib/ops/takeover/mirror", "lib/ops/takeover/sentry"},
+		// keeping sites running
+		{"lib/ops/sites/upkeep", "lib/ops/sites/purge"},
 		// checking mail
-		{"lib/ops/mail/mailcheck"},
+		{"lib/ops/mail/mailnode", "lib/ops/mail/mailcheck"},
 		// the archive of an account
 		{"lib/archive", "lib/archive/cpanel", "lib/archive/document", "lib/archive/reconcile"},
 		// changing the sites of a cluster

@@ -1,0 +1,160 @@
+package desired
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/replay"
+	"iwx/lib/converge"
+	"iwx/lib/local"
+	"iwx/lib/site"
+	"iwx/lib/site/unit"
+	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
+)
+
+// Times at which a node checks its sites by itself.
+const (
+	inspectEvery = time.Hour        // on average
+	inspectAgain = 10 * time.Second // after a fault, if the queue has gone on, and after a first error
+	inspectRetry = time.Minute      // after further errors
+)
+
+// SiteWatcher checks the sites on a node, at intervals and when the manager asks.
+type SiteWatcher struct {
+	Server   *local.Server
+	Log      *slog.Logger
+	Replayer *replay.Replayer
+	Mounts   func() []converge.MountHealth
+
+	inspector *Inspector
+	wake      wait.Signal
+	asked     atomic.Uint64 // the last request, cluster.Orders.SiteCheck
+	report    atomic.Pointer[site.Report]
+	cache     atomic.Value // site.CacheCounts
+	stumbled  bool         // only the last check has failed, as it may while the server boots; the next one precedes an alert
+}
+
+// Init prepares the watcher for use, and returns it.
+func (w *SiteWatcher) Init() *SiteWatcher {
+	w.inspector = &Inspector{Server: w.Server, Now: w.Server.Now, Done: func() uint64 { return w.Replayer.Status().Done }}
+	w.wake = wait.NewSignal()
+	w.report.Store(&site.Report{})
+	return w
+}
+
+// Handle handles the manager's order to check the sites. It does not wait for the check.
+func (w *SiteWatcher) Handle(orders cluster.Orders) {
+	if w.asked.Swap(orders.SiteCheck) != orders.SiteCheck {
+		w.wake.Set()
+	}
+}
+
+// Extend adds the report to the node's status. An empty report, before the first check, shows that
+// this node can check its sites.
+func (w *SiteWatcher) Extend(s *cluster.Status) {
+	s.Sites, s.SiteFormat = w.report.Load(), site.Format
+	s.Cache, _ = w.cache.Load().(site.CacheCounts)
+}
+
+// Run checks the sites until ctx is done.
+func (w *SiteWatcher) Run(ctx context.Context) error {
+	if err := w.Replayer.WaitLoaded(ctx); err != nil {
+		return nil // the daemon ends
+	}
+	for {
+		before := w.signs()
+		w.Once(ctx)
+		if !w.wait(ctx, before) {
+			return nil
+		}
+	}
+}
+
+// signs summarizes what can change without an order or a queue entry, and calls for a new check.
+type signs struct {
+	notices int // from iwx-sited
+	caching bool
+	mounted bool // all shares are known to be healthy
+}
+
+func (w *SiteWatcher) signs() signs {
+	units, mounts := unit.On(w.Server.Root, nil), w.Mounts()
+	return signs{len(units.Notices()), units.CacheActive(), len(mounts) > 0 && converge.WorstMount(mounts) == nil}
+}
+
+// outdate reports whether the changes since before outdate a report. A share that fails has an alert of its own. A
+// share that comes up, as after a boot, may have ended the report's faults.
+func (s signs) outdate(r *site.Report, before signs) bool {
+	return s.notices != before.notices || s.caching != before.caching || s.mounted && !before.mounted && r.Count() > 0
+}
+
+// Once checks the sites, and puts the result into the node's status. A check that is cut short reports
+// nothing.
+func (w *SiteWatcher) Once(ctx context.Context) {
+	select {
+	case <-w.wake: // this check answers all orders until now
+	default:
+	}
+	asked := w.asked.Load()
+	var report *site.Report
+	err := panics.Try(w.Log, "site check", func() error { report = w.inspector.Inspect(ctx); return nil })
+	if err != nil {
+		report = &site.Report{Error: err.Error()}
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	report.Seen = asked
+	previous, current := w.report.Swap(report), report
+	w.stumbled = current.Error != "" && previous.Error == ""
+	w.Replayer.WakeReporter()
+
+	// Log changes.
+	switch {
+	case current.Error != "" && current.Error != previous.Error:
+		w.Log.Error("cannot check the sites", "error", current.Error)
+	case current.Count() > 0 && current.Count() != previous.Count():
+		w.Log.Warn("sites have drifted from their applied state", "faults", current.Count(), "first", current.Drifts[0].Description)
+	case current.Count() == 0 && previous.Count() > 0:
+		w.Log.Info("the sites match their applied state again")
+	}
+}
+
+// wait waits until the next check of the sites is due, and returns true; it returns false when ctx ends. A
+// check is due on an order, after about inspectEvery, or if its result may have changed. before has the
+// signs from before the last check. Meanwhile, it keeps the counts of the page cache up to date.
+func (w *SiteWatcher) wait(ctx context.Context, before signs) bool {
+	checkedAt := w.Server.Now()
+	due, again := time.NewTimer(wait.Jitter(inspectEvery)), time.NewTicker(inspectAgain)
+	defer due.Stop()
+	defer again.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-w.wake:
+			return true
+		case <-due.C:
+			return true
+		case <-again.C:
+			counts := unit.On(w.Server.Root, nil).CacheReport(ctx).Total
+			if reported, _ := w.cache.Swap(counts).(site.CacheCounts); reported != counts {
+				w.Replayer.WakeReporter()
+			}
+			report, now := w.report.Load(), w.signs()
+			if w.stumbled || isCheckDue(report, w.Replayer.Status().Done, w.Server.Now().Sub(checkedAt)) || now.outdate(report, before) {
+				return true
+			}
+		}
+	}
+}
+
+// isCheckDue reports whether the result may have changed since the check. done is the last entry
+// that the node has replayed, and ago the time since the check.
+func isCheckDue(r *site.Report, done uint64, ago time.Duration) bool {
+	return r.Count() > 0 && r.Done != done || (r.Error != "" || len(r.Failing) > 0) && ago >= inspectRetry
+}

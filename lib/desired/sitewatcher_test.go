@@ -1,0 +1,53 @@
+package desired
+
+import (
+	"testing"
+	"time"
+
+	"iwx/lib/site"
+)
+
+// TestLookAgain: sites that have drifted are checked again after the next entry, and sites that
+// could not be checked a little later.
+func TestLookAgain(t *testing.T) {
+	drifted := site.Report{Done: 7, Drifts: []site.Drift{{Description: "user ann is missing"}}}
+	vain := site.Report{Done: 7, Error: "checking the sites took longer than 20s"}
+	for _, tt := range []struct {
+		report site.Report
+		done   uint64
+		ago    time.Duration
+		want   bool
+	}{
+		{site.Report{Done: 7}, 8, time.Hour, false},
+		{drifted, 7, time.Hour, false},
+		{drifted, 8, 0, true},
+		{vain, 8, inspectRetry - 1, false},
+		{vain, 7, inspectRetry, true},
+	} {
+		if got := isCheckDue(&tt.report, tt.done, tt.ago); got != tt.want {
+			t.Errorf("%+v, entry %d, %s later: %t", tt.report, tt.done, tt.ago, got)
+		}
+	}
+}
+
+// A node that checks its sites while it boots may find a share missing. That fault must not stand for an hour.
+func TestAShareThatComesUpOutdatesTheFaults(t *testing.T) {
+	drifted := &site.Report{Drifts: []site.Drift{{Description: "the share with the homes, /home, is missing"}}}
+	up, down := signs{mounted: true}, signs{}
+	for _, tt := range []struct {
+		report      *site.Report
+		before, now signs
+		want        bool
+	}{
+		{drifted, down, up, true},
+		{drifted, down, down, false},
+		{drifted, up, up, false},
+		{drifted, up, down, false},
+		{&site.Report{}, down, up, false},
+		{&site.Report{}, up, signs{mounted: true, notices: 1}, true},
+	} {
+		if got := tt.now.outdate(tt.report, tt.before); got != tt.want {
+			t.Errorf("%d faults, from %+v to %+v: %t", tt.report.Count(), tt.before, tt.now, got)
+		}
+	}
+}

@@ -1,0 +1,107 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"iwx/lib/cluster"
+	"iwx/lib/local"
+	"iwx/lib/site"
+	"iwx/lib/site/crontab"
+	"iwx/lib/site/job"
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/wait"
+)
+
+// jobsEvery is the interval in which the crontabs of sites are compared with the state.
+const jobsEvery = 5 * time.Second
+
+// CronJobs has cron(8) run the jobs of sites while this server has the manager's lease. It implements
+// replay.Jobs.
+type CronJobs struct {
+	Server *local.Server
+	Log    *slog.Logger
+	cron   crontab.Cron
+	able   func() bool // whether the server can run them, apart from cron
+}
+
+// NewCronJobs returns the jobs of a server, which offers to run them only while able returns true.
+func NewCronJobs(s *local.Server, log *slog.Logger, able func() bool) (*CronJobs, error) {
+	libexec, err := host.LibexecDir()
+	return &CronJobs{Server: s, Log: log, cron: crontab.Cron{Paths: s.Paths, Shell: filepath.Join(libexec, "iwx-job")}, able: able}, err
+}
+
+func (j *CronJobs) Ready() bool          { return j.cron.Runs() && j.able() }
+func (j *CronJobs) Clock() time.Duration { return job.Clock() }
+
+// Lease saves for iwx-job(8) until when this server may start jobs; end is a time of job.Clock, and 0 removes
+// the lease. If the daemon ends, the lease expires by itself.
+func (j *CronJobs) Lease(end time.Duration) {
+	var err error
+	if end > 0 {
+		err = job.Lease{Until: end}.Write(j.Server.JobLease)
+	} else if err = os.Remove(j.Server.JobLease); errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	if err != nil {
+		j.Log.Error("cannot save the lease for cron jobs", "error", err)
+	}
+}
+
+// Run rewrites the crontabs of sites when the state or the lease changes, until ctx ends. Without a lease,
+// this server has no crontabs.
+func (j *CronJobs) Run(ctx context.Context) error {
+	version, err := j.Server.Store.Watch(ctx)
+	if err != nil {
+		return err
+	}
+	defer version.Close()
+	tries := wait.Backoff{First: jobsEvery, Max: time.Minute}
+	var hadLease bool
+	seen := int64(-1) // the version of the state in the crontabs; -1: unknown
+	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; {
+		err := daemon.Try(ctx, j.Log, "cannot write the sites' crontabs", func(ctx context.Context) error {
+			hasLease := job.ReadLease(j.Server.JobLease).Until > 0
+			current, err := version.Read(ctx)
+			if err != nil || seen >= 0 && hasLease == hadLease && (current == seen || !hasLease) {
+				return err // nil: the crontabs are up to date
+			}
+			var specs []site.Spec
+			if hasLease {
+				sites, err := j.Server.Store.SitesWithJobs(ctx)
+				if err != nil {
+					return err
+				}
+				for i := range sites {
+					specs = append(specs, sites[i].Spec)
+				}
+			}
+			hadLease, seen = hasLease, current
+			return j.cron.Put(specs)
+		})
+		if pause = jobsEvery; err != nil {
+			seen, pause = -1, tries.Failed(0)
+		} else {
+			tries.Reset()
+		}
+	}
+	return nil
+}
+
+// RenewLease renews the manager's own lease until ctx is done.
+func (j *CronJobs) RenewLease(ctx context.Context, rules *cluster.Manager) error {
+	for wait.Sleep(ctx, jobsEvery) == nil {
+		asked, end := job.Clock(), time.Duration(0)
+		if lease := rules.LeaseJobs(); lease > 0 {
+			end = asked + lease
+		}
+		j.Lease(end)
+	}
+	return nil
+}

@@ -1,0 +1,76 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"iwx/lib/desired"
+	"iwx/lib/local"
+	"iwx/lib/site/unit"
+	"iwx/lib/site/vhost"
+	"iwx/lib/sys/panics"
+	"iwx/lib/sys/systemd"
+	"iwx/lib/sys/wait"
+)
+
+// UnitWatcher keeps the PHP of sites available where nothing else does.
+type UnitWatcher struct {
+	Server *local.Server
+	Log    *slog.Logger
+
+	round     int
+	refreshed bool
+}
+
+// Check starts iwx-sited on a server without systemd. Every fifth call also moves sites whose shared PHP-FPM was
+// removed, and brings the units up to date after an upgrade.
+func (w *UnitWatcher) Check(ctx context.Context) error {
+	if units := unit.On(w.Server.Root, nil); !units.HasSystemd() && units.WhyStopped() != "" {
+		if err := units.StartDaemon(ctx); err != nil {
+			return err
+		}
+	}
+	if w.round++; w.round%5 != 1 {
+		return nil
+	}
+	sites, err := desired.RescueSharedPools(ctx, w.Server)
+	if sites > 0 {
+		w.Log.Info("switched sites whose PHP version was removed to a newer version", "sites", sites)
+	}
+	if !w.refreshed {
+		n, failed := desired.RefreshUnits(ctx, w.Server)
+		if n > 0 && failed == nil && unit.On(w.Server.Root, nil).HasSystemd() { // An upgrade leaves the old page cache running.
+			failed = systemd.Do(ctx, "try-restart", unit.CacheUnit)
+		}
+		w.refreshed, err = failed == nil, errors.Join(err, failed)
+	}
+	return err
+}
+
+// PipeWatcher frees the workers of Apache that hang on a named pipe. A request for a pipe in a site blocks a worker for
+// ever, so one customer could stop all sites with a few hundred requests.
+type PipeWatcher struct {
+	Root string
+	Now  func() time.Time
+	Log  *slog.Logger
+
+	calls wait.Calls // A check hangs with the share, and a failover must not wait for it to stop the daemon.
+}
+
+// Check frees the workers that are stuck now. It takes about a millisecond.
+func (w *PipeWatcher) Check(ctx context.Context) error {
+	free := func() (err error) {
+		for _, web := range vhost.Find(w.Root) {
+			paths, failed := web.FreeWorkers()
+			if len(paths) > 0 {
+				w.Log.Warn("unblocked web server workers that were stuck on a named pipe", "program", web.Name, "path", paths[0], "workers", len(paths))
+			}
+			err = errors.Join(err, failed)
+		}
+		return err
+	}
+	_, err := w.calls.Do(ctx, "pipes", w.Now(), 0, func(context.Context) error { return panics.Catch(free) })
+	return err
+}

@@ -1,0 +1,176 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"reflect"
+	"slices"
+	"time"
+
+	"iwx/lib/alert"
+	"iwx/lib/cluster"
+	"iwx/lib/condition"
+	"iwx/lib/database"
+	"iwx/lib/lb"
+	"iwx/lib/local"
+	"iwx/lib/ops/node/maintenance"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
+)
+
+// Alerter notifies the administrators of problems, in each way (alert.Channel) that is configured.
+type Alerter struct {
+	Server *local.Server
+	Log    *slog.Logger
+	Paused func() bool // optional
+	Spec   func() alert.Spec
+	Every  time.Duration // the default is alertEvery
+	Rule   alert.Rule    // its times are taken from Spec
+	Find   func(context.Context) (conditions []condition.Condition, drained func(node string) bool, err error)
+
+	memory map[string]alert.Memory // by way; nil until it is read. From then on, its times do not follow the clock
+	saved  bool
+	next   map[string]time.Time     // by way: the earliest next try after a failure
+	tries  map[string]*wait.Backoff // by way
+}
+
+// Times of alerts.
+const (
+	alertEvery  = 30 * time.Second // looks for problems; more often if changes are told sooner
+	alertAgain  = time.Minute      // after a failure: a command may have told somebody before it failed
+	alertSeldom = 15 * time.Minute
+)
+
+// Run looks for problems and reports them, until ctx ends.
+func (a *Alerter) Run(ctx context.Context) error {
+	var config *conf.Config
+	for {
+		if latest := a.Server.LatestConfig(); latest != config { // with new settings, retry failed ways at once
+			config, a.next, a.tries = latest, map[string]time.Time{}, map[string]*wait.Backoff{}
+		}
+		took, spec := wait.Stopwatch(), a.Spec()
+		if a.Paused == nil || !a.Paused() {
+			_ = daemon.Try(ctx, a.Log, "cannot check for problems to report", func(ctx context.Context) error { return a.sendDue(ctx, &spec) })
+		}
+		every := cmp.Or(a.Every, alertEvery)
+		if spec.Delay > 0 {
+			every = min(every, spec.Delay/2)
+		}
+		if wait.Sleep(ctx, wait.PollInterval(every, took())) != nil {
+			return nil
+		}
+	}
+}
+
+// sendDue finds the present problems, and sends the messages that are due in each way of spec. It saves what
+// was sent, so that the next daemon does not repeat it.
+func (a *Alerter) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
+	if a.memory == nil {
+		if a.memory, err = a.Server.Store.Alerts(ctx); err != nil {
+			return err
+		}
+		a.saved = true
+	}
+	ways := spec.Channels()
+	var conditions []condition.Condition
+	var drained func(string) bool
+	if len(ways) > 0 {
+		if conditions, drained, err = a.Find(ctx); err != nil {
+			return err
+		}
+		if a.Rule.Silences, err = a.Server.Store.Silences(ctx, a.Server.Now()); err != nil {
+			return err
+		}
+	}
+	present := map[string]alert.Memory{}
+	a.Rule.Delay, a.Rule.Repeat = spec.Delay, spec.Repeat
+	for _, way := range ways {
+		// Do not report the failure of a way through that way: if the message arrives, it works.
+		others := slices.DeleteFunc(slices.Clone(conditions), func(c condition.Condition) bool { return c.Kind == condition.KindAlert && c.Item == way.Name })
+		memory := a.memory[way.Name]
+		var news []alert.News
+		memory.Told, news = alert.Next(memory.Told, alert.Problems(others, a.Server.Identity.Name, drained), a.Rule, a.Server.Now())
+		if len(news) > 0 && !a.Server.Now().Before(a.next[way.Name]) {
+			a.send(ctx, way, &memory, news)
+		}
+		present[way.Name] = memory
+	}
+	a.saved = a.saved && reflect.DeepEqual(present, a.memory)
+	a.memory = present
+	if a.saved {
+		return nil
+	}
+	err = a.Server.Store.SaveAlerts(context.WithoutCancel(ctx), present) // also if the daemon ends: else the next one repeats it
+	a.saved = err == nil
+	return err
+}
+
+// send sends news in one way, and records the success or the error in memory. After an error, it sets the
+// time of the next try.
+func (a *Alerter) send(ctx context.Context, way alert.Channel, memory *alert.Memory, news []alert.News) {
+	m := alert.Write(a.Server.Identity.ClusterName, a.Server.Identity.Name, news, a.Server.Now())
+	m.Relays = AlertRelays(ctx, a.Server)
+	err := way.Send(ctx, &m)
+	if err != nil && ctx.Err() != nil {
+		return // the next daemon sends it
+	}
+	if err == nil {
+		a.Log.Info("sent an alert", "way", way.Name, "subject", m.Subject)
+		alert.Say(memory.Told, news, a.Server.Now())
+		memory.Error, memory.Hint, memory.FailedAt = "", "", time.Time{}
+		delete(a.tries, way.Name)
+		return
+	}
+	a.Log.Error("cannot send an alert", "way", way.Name, "subject", m.Subject, "error", err)
+	if memory.Error == "" {
+		memory.FailedAt = a.Server.Now()
+	}
+	memory.Error, memory.Hint = fault.Message(err), fault.HintOf(err)
+	if a.tries[way.Name] == nil {
+		a.tries[way.Name] = &wait.Backoff{First: alertAgain, Max: alertSeldom}
+	}
+	a.next[way.Name] = a.Server.Now().Add(a.tries[way.Name].Failed(0))
+}
+
+// ManagerAlerter reports the problems that the status pages show. It pauses during a switchover, which stops services
+// on purpose.
+func ManagerAlerter(s *local.Server, log *slog.Logger, members func() []cluster.Registration, switching func() bool) *Alerter {
+	return &Alerter{
+		Server: s, Log: log, Paused: switching, Spec: func() alert.Spec { return alert.Spec(s.LatestConfig().Alert) },
+		Find: func(ctx context.Context) ([]condition.Condition, func(string) bool, error) {
+			return alertConditions(ctx, s, members)
+		},
+	}
+}
+
+// alertConditions returns the conditions that the manager sends alerts for. drained reports whether the named node is
+// drained for all services.
+func alertConditions(ctx context.Context, s *local.Server, members func() []cluster.Registration) (list []condition.Condition, drained func(string) bool, err error) {
+	if _, list, err = Conditions(ctx, s.Latest()); err != nil {
+		return nil, nil, err
+	}
+	list = append(list, unwritableDatabase(ctx, s.Latest())...)
+	list = slices.DeleteFunc(list, maintenance.Read(s.Paths).Explains)
+	balancing, err := s.Store.Balancing(ctx)
+	isDrained := map[string]bool{}
+	for _, n := range members() {
+		isDrained[n.Name] = slices.ContainsFunc(balancing.Drains, func(d lb.Drain) bool { return d.Server == n.ID && d.Service == "" })
+	}
+	return list, func(node string) bool { return isDrained[node] }, err
+}
+
+// unwritableDatabase reports a database server that does not accept writes.
+func unwritableDatabase(ctx context.Context, here *local.Server) []condition.Condition {
+	if here.Config.Database.Server == "" {
+		return nil
+	}
+	ctx, cancel := fault.WithTimeout(ctx, 15*time.Second, "the database server")
+	defer cancel()
+	if err := database.CheckWritable(ctx, here); err != nil {
+		return []condition.Condition{{Kind: condition.KindDatabases, State: "not writable", Severity: condition.Failed, Detail: fault.Message(err), Hint: fault.HintOf(err)}}
+	}
+	return nil
+}

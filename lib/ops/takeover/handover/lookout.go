@@ -1,0 +1,153 @@
+package handover
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"time"
+
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/api"
+	"iwx/lib/database"
+	"iwx/lib/desired"
+	"iwx/lib/lb/vip"
+	"iwx/lib/local"
+	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/setup"
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/systemd"
+	"iwx/lib/sys/wait"
+)
+
+// Times of the search for another manager.
+const (
+	replacedCheck = 5 * time.Second
+	replacedLimit = 2 * time.Second // for its answer
+)
+
+// Lookout finds out whether another server has replaced this manager.
+type Lookout struct {
+	Server *local.Server
+	Log    *slog.Logger
+	Rules  *cluster.Manager
+	Role   *Role
+
+	serving bool // the API is listening
+}
+
+// Run looks for a successor while this manager serves, until ctx ends. It also finishes undoing a failed switchover.
+func (l *Lookout) Run(ctx context.Context) error {
+	l.serving = true
+	for wait.Sleep(ctx, replacedCheck) == nil {
+		_ = daemon.Try(ctx, l.Log, "cannot check whether there is another manager", l.checkReplaced)
+		_ = daemon.Try(ctx, l.Log, "cannot check whether a switchover has failed", l.Role.retryUndo)
+	}
+	return nil
+}
+
+// checkReplaced finds out whether another server has become the manager while this one was off, and records that. No node
+// can report it, since nodes connect to the quorum IP.
+func (l *Lookout) checkReplaced(ctx context.Context) error {
+	rivals, err := l.rivals(ctx)
+	if err != nil || l.Role.ended.Load() != nil {
+		return err
+	}
+	for _, r := range rivals {
+		limited, cancel := context.WithTimeout(ctx, replacedLimit)
+		r.Claim, err = api.FetchClaim(limited, r.at, netip.Addr{}, l.Rules.Signer.CA.Cert, l.Server.Now)
+		if cancel(); err != nil {
+			continue // no manager is there
+		}
+		if err := l.Rules.Meet(ctx, r.Rival); err != nil || l.Rules.Successor() != nil {
+			return err
+		}
+		l.Log.Warn("another server acts as the manager, but has no proof of a later epoch; if this lasts, power it off", "address", r.at)
+	}
+	return nil
+}
+
+// rival is a place where a successor would answer, and what that would mean.
+type rival struct {
+	cluster.Rival
+	at netip.AddrPort
+}
+
+// rivals returns where to look for a successor: at the quorum IP, if iwx manages it and it is not here, and at the standby's
+// own address. The second also works after this server has taken the quorum IP, which ARP does not prevent where a
+// provider routes it.
+func (l *Lookout) rivals(ctx context.Context) (list []rival, err error) {
+	standby, err := l.Server.Store.Standby(ctx)
+	if err != nil || !standby.Quorum {
+		return nil, err
+	}
+	addresses, err := host.Addresses()
+	if err != nil {
+		return nil, err
+	}
+	quorum := l.Rules.CurrentIdentity().Manager
+	for _, n := range l.Rules.Members() {
+		if n.ID == standby.Node && n.Address != l.Server.Identity.Address { // a promoted server lists itself for a while
+			// Without a claim, a manager that nodes connect to leaves the question to them.
+			r := cluster.Rival{Later: !l.Rules.Polled(), Reason: fmt.Sprintf("its standby %s is responding as the manager", n.Name)}
+			list = append(list, rival{r, netip.AddrPortFrom(n.Address, quorum.Port())})
+		}
+	}
+	_, here := host.Facts{Addresses: addresses}.Find(quorum.Addr())
+	if l.Server.Sandboxed() { // an address belongs to whoever listens there
+		here = l.serving
+	}
+	if here {
+		return list, nil
+	}
+	r := cluster.Rival{Reason: fmt.Sprintf("another server is responding as the manager at the quorum IP %s", quorum.Addr())}
+	r.Later, err = l.noPredecessorLeft(ctx)
+	return append(list, rival{r, quorum}), err
+}
+
+// noPredecessorLeft reports whether no earlier manager can come back: there was none, or all have rejoined. A restore
+// does not record which server it replaces.
+func (l *Lookout) noPredecessorLeft(ctx context.Context) (bool, error) {
+	if epoch, err := l.Server.Store.Epoch(ctx); err != nil || epoch == 1 {
+		return err == nil, err
+	}
+	if taken, err := l.Server.Store.Takeover(ctx); err != nil || taken == nil || taken.Node == "" {
+		return false, err
+	}
+	formers, err := l.Server.Store.FormerManagers(ctx)
+	for _, f := range formers {
+		if f.Name != l.Server.Identity.Name && !slices.ContainsFunc(l.Rules.Members(), func(n cluster.Registration) bool { return n.Name == f.Name }) {
+			return false, nil
+		}
+	}
+	return len(formers) > 0, err
+}
+
+// GiveUp stops the services that outlive the daemon, after another manager has replaced this one: writes to
+// MariaDB, everything in the profile (exports, virtual IPs, zones), and the backup timer. It returns the
+// error with which the daemon ends; systemd starts it again only if the profile is not taken back.
+func (r *Role) GiveUp(ctx context.Context, successor *cluster.Successor) error {
+	if used, _ := database.OnManager(ctx, r.Server.Latest()); used {
+		_ = daemon.Try(ctx, r.Log, "MariaDB would restart writable", func(context.Context) error { return database.ReplicaOf(r.Server).Hold() })
+	}
+	r.stopWrites(ctx)
+	setup.HoldMail(ctx, r.Server.Root, r.Log)
+	if err := desired.TakeBack(ctx, r.Server, r.Server.Now); err != nil {
+		return fault.WithCode(fmt.Errorf("%s; some of its services are still running: %w", successor, err), fault.Failed)
+	}
+	// A switchover has stopped Postfix, maybe under an earlier daemon.
+	_ = daemon.Try(ctx, r.Log, "cannot start Postfix, which this server's own mail needs", func(ctx context.Context) error { return r.controlMail(ctx, mailserver.Start) })
+	if !r.Server.Sandboxed() {
+		vip.Release(ctx, command.Run)
+		// Drop, and do not refuse, connections that still arrive here: TCP repeats them to the new manager.
+		_ = r.delayClients(ctx, vip.Hold, shortDelay)
+		if err := systemd.DisableNow(ctx, "iwx-backup.timer"); err != nil {
+			r.Log.Warn("cannot disable this server's backup timer", "error", err)
+		}
+	}
+	return successor.Err(fault.Unhealthy)
+}

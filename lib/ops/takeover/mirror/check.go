@@ -1,0 +1,159 @@
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/standby"
+	"iwx/lib/cluster/standby/mailcopy"
+	"iwx/lib/database"
+	"iwx/lib/ops/setup"
+	"iwx/lib/ops/takeover"
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/wait"
+)
+
+// recheckEvery is the shortest pause between two checks of a standby that has a problem.
+const recheckEvery = 5 * time.Second
+
+// lastCheck is when the standby last checked its replica and what it lacks.
+type lastCheck struct {
+	done  uint64               // the position of the queue at its start
+	since func() time.Duration // its end
+	took  time.Duration
+}
+
+// checkStandby checks the replica and what this standby lacks, and puts the results into status. The caller holds the
+// lock of the mirror.
+func (c *Copier) checkStandby(ctx context.Context, spec *standby.Spec, recipient string, thorough bool, status *cluster.MirrorStatus) {
+	done, took := c.Replayer.Status().Done, wait.Stopwatch()
+	_ = daemon.Try(ctx, c.Log, "cannot check the database replica", func(ctx context.Context) error { return c.keepReplica(ctx, spec, status) })
+	_ = daemon.Try(ctx, c.Log, "cannot check what this standby lacks", func(ctx context.Context) error {
+		return c.surveyStandby(ctx, spec, recipient, thorough, status)
+	})
+	c.checked = lastCheck{done, wait.Stopwatch(), took()}
+}
+
+// recheckStandby repeats checkStandby between the runs of the mirror while there is a problem, so that the status clears
+// soon after the repair. It waits for a running entry, which may be installing what is missing.
+func (c *Copier) recheckStandby(ctx context.Context, spec *standby.Spec, recipient string) {
+	last, queue := c.mirrored.Load(), c.Replayer.Status()
+	if last == nil || c.checked.since == nil || queue.Running != 0 {
+		return
+	}
+	moved := queue.Done != c.checked.done
+	broken, rest := last.Replica != nil && last.Replica.Error != "", 5*c.checked.took
+	if broken || slices.ContainsFunc(last.Lacks, func(l cluster.Lack) bool { return l.Vital }) {
+		rest = min(rest, 2*recheckEvery) // iwx-node edit --standby --wait gives up on a problem that lasts.
+	}
+	if since := c.checked.since(); since < recheckEvery || since < rest && !moved || !broken && len(last.Lacks) == 0 {
+		return
+	}
+	lock, err := standby.Lock(spec.Directory)
+	if err != nil {
+		return // a promotion has it
+	}
+	defer lock.Close()
+	if !setup.IsMissing(standby.RejoinFile(spec.Directory)) {
+		return
+	}
+	status := *last
+	c.checkStandby(ctx, spec, recipient, moved, &status)
+	if ctx.Err() == nil {
+		c.report(&status)
+	}
+}
+
+// surveyEvery is how often the standby repeats its checks while they pass and the manager's needs stay the same.
+const surveyEvery = 10 * time.Minute
+
+// lastSurvey is what the standby's checks found last.
+type lastSurvey struct {
+	uses  string
+	at    time.Time
+	lacks []cluster.Lack
+}
+
+// surveyStandby finds what this standby lacks, and stores that in status and in the mirror's state. It also drops the
+// copies of mail that the mirror has. Unless thorough, it does not repeat failed checks, some of which log in to other
+// servers. The caller holds the lock of the mirror.
+func (c *Copier) surveyStandby(ctx context.Context, spec *standby.Spec, recipient string, thorough bool, status *cluster.MirrorStatus) error {
+	state, err := standby.ReadState(spec.Directory)
+	if err != nil {
+		return err
+	}
+	// rsync misses a message that is renamed while it runs, so wait for a second run.
+	spool := mailcopy.SpoolOf(spec.Directory)
+	if err := spool.Prune(state.AsOf().Add(-state.Before - spec.Interval - time.Minute)); err != nil {
+		return err
+	}
+	uses, err := takeover.AskUses(func(share string) (io.ReadWriteCloser, error) { return c.Client.Mirror(ctx, recipient, share, false) })
+	if uses == nil {
+		return err
+	}
+	differences := takeover.CompareMariaDB(ctx, c.Server, uses)
+	uses.MariaDB = nil // It changes with the load, which is no reason for the other checks.
+	if last := &c.survey; last.lacks != nil && thorough || last.uses != fmt.Sprint(uses) || c.Server.Now().Sub(last.at) > surveyEvery {
+		lacks, err := takeover.FindLacks(ctx, c.Server, uses)
+		if err != nil {
+			return err
+		}
+		*last = lastSurvey{fmt.Sprint(uses), c.Server.Now(), lacks}
+	}
+	status.Lacks = slices.Concat(c.survey.lacks, differences)
+	if text := c.feedError.Load(); text != nil && wait.FileAge(spool.Complete()) > time.Minute {
+		status.Lacks = append(status.Lacks, cluster.Lack{Name: "new mail", Detail: "new mail has no second copy until the next run of the mirror: " + *text, Hint: "df " + spec.Directory})
+	}
+	if !slices.Equal(state.Peers, uses.Peers) {
+		state.Peers, c.survey = uses.Peers, lastSurvey{} // The firewall was checked for the previous ones.
+	}
+	state.Lacks, state.Units, state.Settings, state.Public = status.Lacks, uses.Units, uses.Settings, uses.Public
+	return state.Write(spec.Directory)
+}
+
+// askPrimary asks the manager about its MariaDB; see database.AskPrimary.
+func (c *Copier) askPrimary(ctx context.Context) (*database.Primary, error) {
+	recipient, err := standby.Key(c.Server.StandbyKey).Recipient()
+	if err != nil {
+		return nil, err
+	}
+	return database.AskPrimary(func(share string) (io.ReadWriteCloser, error) { return c.Client.Mirror(ctx, recipient, share, false) })
+}
+
+// ResumeReplica restarts replication between the runs of the mirror, which report any problem.
+func (c *Copier) ResumeReplica(ctx context.Context) error {
+	if db := database.ReplicaOf(c.Server); db.Held() && setup.IsMissing(c.Server.StandbyKey) && c.mirrored.Load() == nil {
+		if exists, _ := db.Exists(ctx); exists { // the role was removed during a copy
+			return db.End(ctx)
+		}
+	} else if db.Held() {
+		db.Revive(ctx, false)
+		_, _ = db.Resume(ctx, false, func() (*database.Primary, error) { return c.askPrimary(ctx) })
+	}
+	return nil
+}
+
+// keepReplica calls takeover.KeepReplica, and puts the result into status. The caller holds the lock of the mirror.
+func (c *Copier) keepReplica(ctx context.Context, spec *standby.Spec, status *cluster.MirrorStatus) error {
+	o := database.KeepOptions{Now: c.Server.Now(), Limit: min(spec.Interval, database.CatchUp), Notef: func(format string, args ...any) {
+		c.Log.Info(fmt.Sprintf(format, args...))
+		copying := *status
+		copying.Replica = &cluster.ReplicaStatus{}
+		describeMirror(&copying, spec)
+		c.report(&copying)
+	}}
+	primary, err := c.askPrimary(ctx)
+	if err != nil {
+		return err
+	}
+	replica, err := takeover.KeepReplica(ctx, c.Server, spec.Directory, primary, o)
+	if replica != nil && replica.Error != "" && ctx.Err() == nil && (status.Replica == nil || status.Replica.Error != replica.Error) {
+		c.Log.Warn("the database replica is not ready to take over", "error", replica.Error)
+	}
+	status.Replica = replica
+	return err
+}
