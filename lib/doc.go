@@ -38,6 +38,11 @@
 // To follow a command from iwx-queue add to a node's report, read tool/queuetool/add.go, state/log.go, cluster/poll.go,
 // the package cluster/replay, and queue/attempt. None of them contains web, mail or DNS code.
 //
+// # The daemon
+//
+// queued/duties.go lists everything that iwx-queued runs on a manager, a node and a standby. Each duty is a small type in
+// the package of its subject, such as database.QueryLimiter, or handover.Role for switchovers.
+//
 // # The decisions
 //
 // Whether a halted queue tries again is decided by replay.State.due, in lib/cluster/replay/step.go. State.Step calls

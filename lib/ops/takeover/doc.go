@@ -58,5 +58,6 @@
 // needs.go finds what a standby lacks. Rejoin makes the old manager the next standby. arm.go has the administrator's
 // controls for automatic failover, and automatic.go runs one once package failover has decided on it.
 //
-// The old manager's side of a switchover is in lib/queued/switch.go, and the protocol in lib/cluster/standby/switch.go.
+// The old manager's side of a switchover is in package handover, and the protocol in lib/cluster/standby/switch.go. In the
+// daemons, package mirror keeps the standby's copies up to date, and package sentry starts an automatic failover.
 package takeover
