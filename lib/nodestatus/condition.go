@@ -10,6 +10,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
+	"iwx/lib/cluster/standby"
 	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/local"
@@ -165,7 +166,10 @@ func mirrorCondition(m *cluster.MirrorStatus, now time.Time) condition.Condition
 		if !m.Continuous {
 			usual += time.Duration(m.Interval) * time.Millisecond
 		}
-		if lag := wait.Since(c.Since, now); m.LastFullCopy != 0 && lag > usual {
+		if m.Missed == standby.NoRoom {
+			c.State, c.Severity, c.Detail = "full", condition.Warning, m.Missed
+			c.Hint = "delete files on the manager, or free up space on {node}: df -h; df -i"
+		} else if lag := wait.Since(c.Since, now); m.LastFullCopy != 0 && lag > usual {
 			c.State, c.Advice = mirrorBehind, true
 			c.Detail = "files changed in the last " + human.Age(lag) + " may be missing on the standby"
 		} else if m.Missed != "" {

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/standby"
+	"iwx/lib/condition"
 )
 
 func TestMirrorLag(t *testing.T) {
@@ -24,5 +26,13 @@ func TestMirrorLag(t *testing.T) {
 		if got := mirrorCondition(status, now).Describe(now); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
+	}
+}
+
+func TestFullMirrorNeedsAttention(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	status := &cluster.MirrorStatus{LastFullCopy: now.UnixMilli(), Interval: 300_000, Missed: standby.NoRoom}
+	if c := mirrorCondition(status, now); c.State != "full" || c.Severity != condition.Warning {
+		t.Errorf("got %+v", c)
 	}
 }

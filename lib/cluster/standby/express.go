@@ -85,7 +85,7 @@ func (e *express) pass(ctx context.Context, group int, share string) error {
 		// Anything but a small file may have been renamed, and so stays until its new name has been copied.
 		info, _ := os.Lstat(filepath.Join(to, name))
 		if err == nil && info != nil && info.Mode().IsRegular() && info.Size() <= expressSize {
-			err = remove(to, name)
+			err = remove(to, name, os.Remove)
 		}
 	}
 	return cmp.Or(err, atomicfile.SyncFileSystem(to))

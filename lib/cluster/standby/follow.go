@@ -17,6 +17,8 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
+	"iwx/lib/sys/reserve"
 	"iwx/lib/sys/wait"
 )
 
@@ -49,7 +51,7 @@ type Position struct {
 	Scanned time.Time     `json:"scanned"`
 	Took    time.Duration `json:"took"`
 	Again   bool          `json:"again,omitempty"`  // the last batch is to be repeated
-	Missed  string        `json:"missed,omitempty"` // what that scan found although the kernel had not reported it
+	Missed  string        `json:"missed,omitempty"` // what that scan found although the kernel had not reported it, or NoRoom
 }
 
 // ask returns the manager's answer, or nil if nothing has changed.
@@ -96,6 +98,7 @@ func (m *Mirror) Follow(ctx context.Context, spec *Spec) (scan bool, err error) 
 			batch = cmp.Or(batch, &changes.Batch{Cursor: at.Cursor})
 			failed = m.apply(ctx, share, Files(spec.Directory, share), &at, batch, false)
 			changed, behind = changed || at != state.Shares[share], max(behind, batch.Behind)
+			scan = scan || at.Missed != state.Shares[share].Missed // The disk has just filled up.
 			state.Shares[share] = at
 		}
 		err, complete = cmp.Or(err, failed), complete && failed == nil && !at.Gap && !at.Again
@@ -121,19 +124,24 @@ func (m *Mirror) apply(ctx context.Context, share, to string, at *Position, batc
 	// The copy comes first and is never empty, so the manager refuses it before anything is removed if its files are lost.
 	// The marker also carries the attributes of the top directory.
 	paths := append(slices.DeleteFunc(batch.Copy, func(p string) bool { return p == "." }), marker)
-	changed := &transfer{share: share, to: to, paths: paths, options: []string{"--ignore-times"}}
-	err := m.copy(ctx, changed)
+	if at.Missed == NoRoom { // Anything may hold the only copy of a renamed file, so deleting is left to the scan.
+		paths, batch.Remove = lists.Map(paths, filepath.Clean), nil
+	}
+	err := m.copy(ctx, &transfer{share: share, to: to, paths: paths, options: []string{"--ignore-times"}})
 	if err == nil && batch.Touched != nil {
 		err = m.copy(ctx, &transfer{share: share, to: to, paths: batch.Touched})
 	}
+	if errors.Is(err, reserve.ErrFull) { // A scan can make room, and later batches may fit without it.
+		at.Gap, at.Missed, batch.Remove, err = true, NoRoom, nil, nil
+	}
 	// If a renamed directory has moved on since it was listed, its old copy stays until the next batch has the new one.
 	moved := func(p string) bool { return strings.HasSuffix(p, "/") && lacks(p) }
-	if at.Again = !all && !changed.crowded && !at.Again && batch.Remove != nil && slices.ContainsFunc(paths, moved); at.Again {
+	if at.Again = !all && !at.Again && batch.Remove != nil && slices.ContainsFunc(paths, moved); at.Again {
 		return cmp.Or(err, atomicfile.SyncFileSystem(to))
 	}
 	for _, name := range batch.Remove {
-		if err == nil || changed.crowded { // Otherwise a full mirror would stay full.
-			err = cmp.Or(remove(to, name), err)
+		if err == nil {
+			err = remove(to, name, os.RemoveAll)
 		}
 	}
 	if err = cmp.Or(err, atomicfile.SyncFileSystem(to)); err == nil {
@@ -143,7 +151,7 @@ func (m *Mirror) apply(ctx context.Context, share, to string, at *Position, batc
 }
 
 // remove deletes a path below root without following links, and keeps the time of its directory.
-func remove(root, name string) error {
+func remove(root, name string, unlink func(string) error) error {
 	root, err := filepath.EvalSymlinks(root)
 	if err != nil || !filepath.IsLocal(name) {
 		return cmp.Or(err, fmt.Errorf("%.200q is not a path in the share", name))
@@ -153,7 +161,7 @@ func remove(root, name string) error {
 	if real, _ := filepath.EvalSymlinks(dir); err != nil || real != dir || !info.IsDir() {
 		return nil // It went with its directory.
 	}
-	return errors.Join(os.RemoveAll(filepath.Join(root, name)), os.Chtimes(dir, time.Time{}, info.ModTime()))
+	return errors.Join(unlink(filepath.Join(root, name)), os.Chtimes(dir, time.Time{}, info.ModTime()))
 }
 
 // unreported describes the files that a scan has copied, other than those that changed while it ran.

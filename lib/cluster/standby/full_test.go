@@ -1,53 +1,49 @@
-package standby
+package standby_test
 
 import (
-	"context"
 	"errors"
-	"fmt"
-	"io"
-	"log/slog"
-	"os"
-	"runtime"
-	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/cluster/standby/changes"
-	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/testenv"
+	"iwx/lib/cluster/standby"
+	"iwx/lib/sys/reserve"
 )
 
-// TestFullMirror checks that a full mirror takes no new file, and recovers when a file is deleted on the manager.
+// TestFullMirror checks that a full mirror keeps what the manager still has, and recovers once the manager has less.
 func TestFullMirror(t *testing.T) {
-	testenv.NeedRoot(t)
-	testenv.Need(t, "rsync")
-	share, to, run := t.TempDir(), t.TempDir(), t.TempDir()
-	must := func(errs ...error) {
-		t.Helper()
-		if err := errors.Join(errs...); err != nil {
-			t.Fatal(err)
-		}
-	}
-	runtime.LockOSThread() // The mount namespace ends with this thread.
-	must(unix.Unshare(unix.CLONE_NEWNS))
-	must(unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
-	must(unix.Mount("none", to, "tmpfs", 0, "size=4m"))
-	defer unix.Unmount(to, unix.MNT_DETACH)
-	must(os.WriteFile(share+"/"+marker, nil, 0o600), os.WriteFile(share+"/new", []byte("x"), 0o600),
-		os.WriteFile(to+"/"+marker, nil, 0o600), os.WriteFile(to+"/large", make([]byte, 4050<<10), 0o600))
-
-	m := &Mirror{Log: slog.New(slog.DiscardHandler)}
-	m.Open = func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
-		return Serve(ctx, run, share, full, Urgent, m.Log)
-	}
-	apply := func() error {
-		return m.apply(t.Context(), share, to, &Position{}, &changes.Batch{Copy: []string{"new"}, Remove: []string{"large"}}, false)
-	}
-	if err := apply(); !strings.Contains(fmt.Sprint(err), "apart from the reserve") || atomicfile.Exists(to+"/new") {
-		t.Fatalf("the full mirror has not refused the file: %v", err)
-	}
-	if err := apply(); err != nil || !atomicfile.Exists(to+"/new") {
-		t.Fatalf("the mirror has not recovered: %v", err)
+	t.Parallel()
+	const noSpace = "fallocate -l $(($(df -B1 --output=avail . | tail -n 1) - 65536)) ../other"
+	for _, c := range []struct{ name, fill, change, kept, cure string }{
+		{"renamed", noSpace, "mv site new; mkdir site; mv log log.1; echo more >>log.1", "test -s site/index -a -s log", "rm large"},
+		{"replaced", noSpace, "mv large video", "test -s large", "rm video; yes | head -c 1900K >next"},
+		{"no room for both names", noSpace, "mv large video; rm medium", "test -s large -a ! -e medium", "rm video"},
+		{"full during the copy", noSpace + "; truncate -s -1M ../other", "mv large video", "test -s large", "rm video"},
+		{"inodes", "cd ..; seq $(($(stat -f -c %d .) - 3)) | xargs touch", "mv site new", "test -s site/index", "rm -r many"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			w := newWatched(t, nil)
+			must(t, unix.Mount("none", w.spec.Directory, "tmpfs", 0, "size=8m,nr_inodes=500"))
+			t.Cleanup(func() { must(t, unix.Unmount(w.spec.Directory, unix.MNT_DETACH)) })
+			w.shell(t, "mkdir site many; echo a >site/index; echo bb >log; yes | head -c 2200K >large; yes | head -c 300K >medium; cd many; seq 30 | xargs touch")
+			before := w.run(t)
+			w.shell(t, c.change+"; cd "+w.copy+"; "+c.fill)
+			if !w.follow(t) {
+				t.Error("it does not ask for a scan")
+			}
+			state, err := w.Run(t.Context(), w.spec)
+			if !errors.Is(err, reserve.ErrFull) || state.Shares["/srv/iwx"].Missed != standby.NoRoom || !state.AsOf().Equal(before.AsOf()) {
+				t.Errorf("%+v: %v", state, err)
+			}
+			if !w.mirrorHas(c.kept) {
+				t.Errorf("expected %s:\n%s", c.kept, w.differences(t))
+			}
+			w.shell(t, c.cure)
+			w.follow(t)
+			if state, diff := w.run(t), w.differences(t); diff != "" || state.Shares["/srv/iwx"].Missed != "" {
+				t.Errorf("it has not recovered: %+v\n%s", state, diff)
+			}
+		})
 	}
 }

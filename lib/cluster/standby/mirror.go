@@ -17,6 +17,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/reserve"
 	"iwx/lib/sys/wait"
 )
 
@@ -139,9 +140,15 @@ func (m *Mirror) update(ctx context.Context, directory, share string, at *Positi
 	}
 	began := m.Now()
 	if !at.Gap {
-		job.options = []string{"--out-format=" + copiedPrefix + "%i %n"}
+		job.options = []string{itemize}
 	}
-	if err := cmp.Or(m.copy(ctx, job), atomicfile.SyncFileSystem(job.to)); err != nil {
+	err = m.copy(ctx, job)
+	for least := 1; errors.Is(err, reserve.ErrFull); least, err = min(16*least, 1e6), m.copy(ctx, job) {
+		if at.Gap, at.Missed = true, NoRoom; state.LastFullCopy.IsZero() || m.makeRoom(ctx, share, job.to, least) == 0 {
+			break
+		}
+	}
+	if err := cmp.Or(err, atomicfile.SyncFileSystem(job.to)); err != nil {
 		return err
 	}
 	*at = Position{Cursor: batch.Cursor, Scanned: state.Began, Took: m.Now().Sub(began)}

@@ -58,13 +58,15 @@ type transfer struct {
 	share, to string
 	paths     []string // nil for all
 	options   []string // for rsync(1)
-	copied    []string // the first maxCopied files, if the options make rsync print them after copiedPrefix
-	crowded   bool     // The manager has served it, but the disk had no room for the files.
+	copied    []string // the first maxCopied files, if the options include itemize
+
+	plan map[string]item // If it is not nil, rsync changes nothing, and this gets what it would do to each path.
 }
 
 const (
-	copiedPrefix = "copied "
-	maxCopied    = 10_000
+	itemPrefix = "item "
+	itemize    = "--out-format=" + itemPrefix + "%i %l %M|%n"
+	maxCopied  = 10_000
 )
 
 // copy makes a transfer. The caller syncs the file system: rsync leaves the files in memory, where a power cut would
@@ -87,14 +89,12 @@ func (m *Mirror) copy(ctx context.Context, t *transfer) error {
 }
 
 // rsync runs rsync(1) once. It talks to the manager through the connection from m.Open, and compares times to the
-// nanosecond. It stops short of filling the disk, and from then on only deletes until there is room again.
+// nanosecond. It stops short of filling the disk, and deletes last, so that it does not lose a renamed file then.
 func (m *Mirror) rsync(ctx context.Context, t *transfer, options []string) error {
-	if reserve.Check(t.to) != nil {
-		if err := m.runRsync(ctx, t, append(slices.Clone(options), "--existing", "--ignore-existing")); err != nil {
-			return err
-		}
-		t.crowded = true
+	if t.plan != nil {
+		return m.runRsync(ctx, t, append([]string{"--dry-run", itemize}, options...))
 	}
+	options = append([]string{"--delete-delay"}, options...)
 	return reserve.Guard(ctx, t.to, func(ctx context.Context) error { return m.runRsync(ctx, t, options) })
 }
 
@@ -154,7 +154,9 @@ func (m *Mirror) runRsync(ctx context.Context, t *transfer, options []string) er
 		if cmd.ProcessState.ExitCode() == partial && verdict.skipped && !verdict.other {
 			return errSkipped
 		}
-		if code := cmd.ProcessState.ExitCode(); (code == socketError || code == streamError) && took() > deletedCheck {
+		if verdict.full { // rsync was faster than reserve.Guard.
+			err = fmt.Errorf("the standby's disk is %w", reserve.ErrFull)
+		} else if code := cmd.ProcessState.ExitCode(); (code == socketError || code == streamError) && took() > deletedCheck {
 			err = errCutOff
 		}
 		return fmt.Errorf("rsync: %w: %s", err, &verdict.last)
@@ -170,9 +172,9 @@ var (
 // complaints sorts the lines that rsync prints.
 type complaints struct {
 	*transfer
-	last           lastOutput
-	skipped, other bool
-	rest           string // without a newline yet
+	last                 lastOutput
+	skipped, other, full bool
+	rest                 string // without a newline yet
 }
 
 // Write implements io.Writer.
@@ -180,17 +182,23 @@ func (c *complaints) Write(p []byte) (int, error) {
 	lines := strings.Split(c.rest+string(p), "\n")
 	for _, line := range lines[:len(lines)-1] {
 		begins := func(start string) bool { return strings.HasPrefix(line, start) }
-		if item, is := strings.CutPrefix(line, copiedPrefix); is {
-			if _, name, _ := strings.Cut(item, " "); strings.HasPrefix(item, ">f") && len(c.copied) < maxCopied {
-				c.copied = append(c.copied, escaped().ReplaceAllStringFunc(name, func(octal string) string {
-					n, _ := strconv.ParseUint(octal[2:], 8, 8)
-					return string([]byte{byte(n)})
-				}))
+		if head, name, _ := strings.Cut(line, "|"); begins(itemPrefix) {
+			name = escaped().ReplaceAllStringFunc(name, func(octal string) string {
+				n, _ := strconv.ParseUint(octal[2:], 8, 8)
+				return string([]byte{byte(n)})
+			})
+			var it item
+			if _, _ = fmt.Sscanf(head, itemPrefix+"%s %d %s", &it.change, &it.size, &it.modified); c.plan != nil {
+				c.plan[filepath.Clean(name)] = it
+			} else if strings.HasPrefix(it.change, ">f") && len(c.copied) < maxCopied {
+				c.copied = append(c.copied, name)
 			}
 			continue
 		}
 		fmt.Fprintln(&c.last, line)
 		switch {
+		case strings.HasSuffix(line, " (28)"): // ENOSPC
+			c.full, c.other = true, true
 		case c.paths != nil && disappeared().MatchString(line), begins("filename overflows max-path"), strings.HasSuffix(line, "File name too long (36)"):
 			c.skipped = true
 		case !slices.ContainsFunc([]string{"file has vanished", "directory has vanished", "skipping non-regular", "IO error encountered", "rsync error: some files", "rsync warning: some files"}, begins):

@@ -1,6 +1,7 @@
 package takeover
 
 import (
+	"cmp"
 	"context"
 	"path/filepath"
 	"slices"
@@ -73,6 +74,9 @@ func ownCopies(ctx context.Context, server *local.Server) (string, []condition.C
 	status := &cluster.MirrorStatus{
 		LastFullCopy: max(0, mirror.AsOf().UnixMilli()), Interval: mirror.Interval(spec.Interval).Milliseconds(), Lacks: mirror.Lacks,
 		Continuous: mirror.Continuous(),
+	}
+	for _, share := range spec.Shares {
+		status.Missed = cmp.Or(status.Missed, mirror.Shares[share].Missed)
 	}
 	if mirror.Databases {
 		status.Replica = &cluster.ReplicaStatus{Current: max(0, mirror.Replica.UnixMilli())}
