@@ -193,7 +193,7 @@ func (s *Supervisor) WatchSlices(ctx context.Context) error {
 }
 
 func countersOf(uid uint32) (c counters) {
-	c.kills, _ = unit.Counter(uid, "memory.events", "oom_kill")
+	c.kills = limitKills(allSites + unit.Slice(uid))
 	c.throttled, _ = unit.Counter(uid, "cpu.stat", "nr_throttled")
 	c.periods, _ = unit.Counter(uid, "cpu.stat", "nr_periods")
 	// Older kernels count a refused fork only in the group of the process.

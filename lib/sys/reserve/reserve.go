@@ -7,6 +7,7 @@
 package reserve
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -154,7 +155,7 @@ func usable(f host.Filesystem) uint64 { return f.Free + f.Reserved - min(f.Reser
 
 // SitesMemory returns the bytes that all sites together may use, given the server's total and available memory, and
 // what the sites hold that the kernel cannot reclaim. A fixed share would be wrong after a promotion, or with a larger
-// buffer pool.
-func SitesMemory(total, available, held int64) int64 {
-	return max(held+available-min(total/8, 2<<30), total/4)
+// buffer pool. Lowering the current limit (0 for none) stops short of what they hold, or it would kill them.
+func SitesMemory(total, available, held, current int64) int64 {
+	return max(held+available-min(total/8, 2<<30), total/4, min(held+total/32, cmp.Or(current, total)))
 }

@@ -49,8 +49,13 @@ func TestRootFlagLeavesTheMachineAlone(t *testing.T) {
 }
 
 func TestSitesMemory(t *testing.T) {
-	for _, gib := range [][4]int64{{8, 6, 0, 5}, {8, 1, 5, 5}, {8, 1, 0, 2}, {64, 40, 2, 40}} {
-		if got := SitesMemory(gib[0]<<30, gib[1]<<30, gib[2]<<30); got != gib[3]<<30 {
+	for _, gib := range [][5]int64{
+		{8, 6, 0, 0, 5}, {8, 1, 5, 5, 5}, {8, 1, 0, 5, 2}, {64, 40, 2, 0, 40},
+		{32, 1, 20, 0, 21},  // the first limit on a busy server
+		{32, 1, 20, 28, 21}, // MariaDB has grown.
+		{32, 0, 21, 21, 21}, // The sites cannot push the limit up.
+	} {
+		if got := SitesMemory(gib[0]<<30, gib[1]<<30, gib[2]<<30, gib[3]<<30); got != gib[4]<<30 {
 			t.Errorf("%v: got %d", gib, got)
 		}
 	}
