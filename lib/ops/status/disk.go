@@ -3,12 +3,14 @@ package status
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"iwx/lib/condition"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/sites/disk"
 	"iwx/lib/site/account"
+	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
@@ -44,7 +46,11 @@ func (r *inspection) reportReserve() {
 			command = "iwx-node exec " + command
 		}
 		note("missing", "to "+missing+": "+command)
-	} else if homes := r.Config.Homes(); r.IsManager() && reserve.Enabled(r.Paths) && reserve.Exposed(r.Paths, homes) && account.CheckQuotas(homes) != nil {
+	} else if homes := r.Config.Homes(); r.IsManager() && reserve.Enabled(r.Paths) && reserve.Exposed(r.Paths, homes) {
+		rows, _ := r.Store.Sites(r.ctx) // The check of the sites reports the error.
+		if account.CheckQuotas(homes) == nil && !slices.ContainsFunc(rows, func(s state.SiteRow) bool { return s.Site.Quota == 0 }) {
+			return
+		}
 		note("ballast only", "a customer who keeps writing can still fill the disk; set quotas, or give "+homes+" its own file system; see iwx-limits(7)")
 	}
 }
