@@ -13,22 +13,21 @@ import (
 
 // Query is a statement that is running.
 type Query struct {
-	Account  string
-	Database string
-	Running  time.Duration
-	Text     string // its beginning
+	Account string
+	Running time.Duration
+	Text    string // its beginning
 
 	Connection string // its ID
 }
 
 // Queries returns the running statements of all accounts, the oldest first.
 func (s *Server) Queries(ctx context.Context) (list []Query, err error) {
-	rows, err := s.query(ctx, "SELECT user, COALESCE(db, ''), time, LEFT(info, 200), id"+
+	rows, err := s.query(ctx, "SELECT user, time, LEFT(info, 200), id"+
 		" FROM information_schema.processlist WHERE info IS NOT NULL AND id <> CONNECTION_ID() ORDER BY time DESC")
 	for _, row := range rows {
 		f := columns(row)
-		seconds, _ := strconv.Atoi(f[2])
-		list = append(list, Query{f[0], f[1], time.Duration(seconds) * time.Second, f[3], f[4]})
+		seconds, _ := strconv.Atoi(f[1])
+		list = append(list, Query{f[0], time.Duration(seconds) * time.Second, f[2], f[3]})
 	}
 	return list, err
 }

@@ -26,10 +26,9 @@ import (
 
 // Pair is the certificate of a site with its chain and its private key.
 type Pair struct {
-	PEM      []byte    // the certificate, its issuers in order, the key: as web servers read them from one file
-	Digest   string    // PairDigest of PEM
-	Expires  time.Time // when the site's certificate expires
-	Warnings []string  // what works and is probably a mistake, a sentence each
+	PEM      []byte   // the certificate, its issuers in order, the key: as web servers read them from one file
+	Digest   string   // PairDigest of PEM
+	Warnings []string // what works and is probably a mistake, a sentence each
 }
 
 // maxClockError is how far this server's clock may be behind that of the authority, which can issue a
@@ -90,7 +89,7 @@ func ParsePair(cert, key []byte, names []string, now time.Time) (*Pair, error) {
 		return nil, err
 	}
 	text = append(text, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})...)
-	return &Pair{PEM: text, Digest: PairDigest(text), Expires: leaf.NotAfter, Warnings: warnings(chain, certificates, now)}, nil
+	return &Pair{PEM: text, Digest: PairDigest(text), Warnings: warnings(chain, certificates, now)}, nil
 }
 
 // longestChain returns leaf and its issuers, in order, as far as they are among the certificates in file. An

@@ -116,7 +116,7 @@ func TestParsePair(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		if string(p.PEM) != want || p.Digest != PairDigest(p.PEM) || !p.Expires.Equal(own.NotAfter) || len(p.Warnings) > 0 {
+		if string(p.PEM) != want || p.Digest != PairDigest(p.PEM) || len(p.Warnings) > 0 {
 			t.Errorf("%s: %s\n%v", name, p.PEM, p)
 		}
 		if err := CheckPair(p.PEM); err != nil {

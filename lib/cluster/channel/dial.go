@@ -8,33 +8,15 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"iwx/lib/cluster"
-	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/sockets"
 )
 
 // socketName is the name of the socket for tools in the run directory of the manager's daemon.
 const socketName = "channel"
-
-func listen(dir string) (*net.UnixListener, error) {
-	name, release, err := sockets.Name(dir, socketName)
-	if err != nil {
-		return nil, err
-	}
-	defer release()
-	if err := atomicfile.Remove(filepath.Join(dir, socketName)); err != nil {
-		return nil, err
-	}
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: name, Net: "unix"})
-	if err == nil {
-		l.SetUnlinkOnClose(false) // By then, its short name may belong to another socket.
-	}
-	return l, err
-}
 
 // Call says whom a tool calls.
 type Call struct {
@@ -51,14 +33,9 @@ func Dial(ctx context.Context, dir string, n *cluster.Node, service string) (*ne
 		reachable = n.QueueState() != cluster.StateUnreachable
 		call.Node, call.Expected = n.ID, reachable && n.Status.Channel
 	}
-	name, release, err := sockets.Name(dir, socketName)
-	if err != nil {
-		return nil, err
-	}
-	defer release()
 	ctx, cancel := context.WithTimeout(ctx, reconnectWait+AnswerWait+5*time.Second)
 	defer cancel()
-	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: name, Net: "unix"})
+	conn, err := sockets.DialUnix(context.WithoutCancel(ctx), dir, socketName) // It does not block.
 	if err != nil {
 		return nil, errors.New("iwx-queued is not running on the manager")
 	}

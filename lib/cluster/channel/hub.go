@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/wait"
 )
 
@@ -116,7 +117,7 @@ func (h *Hub) find(ctx context.Context, node string, expected bool) (*peer, erro
 
 // Serve answers the tools that connect to the socket in dir, until ctx ends. Only root can enter dir.
 func (h *Hub) Serve(ctx context.Context, dir string) error {
-	l, err := listen(dir)
+	l, err := sockets.ListenUnix(dir, socketName)
 	if err != nil {
 		return err
 	}

@@ -22,16 +22,16 @@ import (
 
 // Content describes a directory before Fill copies it. All names are relative to the directory.
 type Content struct {
-	Bytes, Files int64
-	LeftOut      []string          // sockets, devices and the like: up to 100
-	Outside      []string          // links that lead out of the directory: up to 100
-	Links        bool              // there are links
-	PHP          bool              // there are programs in PHP
-	Access       map[string]string // the texts of files such as .htaccess, by name
-	Settings     map[string]string // the texts of .htaccess and .user.ini, by name, whether or not the web server reads them
-	Programs     map[string]string // the texts of programs in PHP that are directly in the directory, by name: up to 50
-	Samples      []string          // a file or link of each kind, and directories: up to 500
-	kinds        map[string]int    // the places of samples, by their kind
+	Bytes    int64
+	LeftOut  []string          // sockets, devices and the like: up to 100
+	Outside  []string          // links that lead out of the directory: up to 100
+	Links    bool              // there are links
+	PHP      bool              // there are programs in PHP
+	Access   map[string]string // the texts of files such as .htaccess, by name
+	Settings map[string]string // the texts of .htaccess and .user.ini, by name, whether or not the web server reads them
+	Programs map[string]string // the texts of programs in PHP that are directly in the directory, by name: up to 50
+	Samples  []string          // a file or link of each kind, and directories: up to 500
+	kinds    map[string]int    // the places of samples, by their kind
 }
 
 // SettingsFiles are the names of files in which customers have settings for a directory.
@@ -97,7 +97,6 @@ func Survey(ctx context.Context, dir *os.File, access ...string) (*Content, erro
 // one is a link, no regular file, or too large.
 func (c *Content) add(ctx context.Context, dir *os.File, relDir string, access []string) error {
 	return forEachFile(ctx, dir, func(name string, st *unix.Stat_t) error {
-		c.Files++
 		relPath := path.Join(relDir, name)
 		c.PHP = c.PHP || strings.HasSuffix(name, ".php")
 		if slices.Contains(access, name) {
@@ -149,7 +148,6 @@ func (c *Content) add(ctx context.Context, dir *os.File, relDir string, access [
 			}
 			return err
 		default:
-			c.Files--
 			appendLimited(&c.LeftOut, relPath)
 		}
 		return nil

@@ -105,7 +105,7 @@ func checkSurvey(t *testing.T, from string) {
 	}
 	slices.Sort(c.LeftOut)
 	slices.Sort(c.Outside)
-	if got := fmt.Sprint(c.Bytes, c.Files, c.LeftOut, c.Outside); got != "11 9 [pipe socket] [out passwd]" {
+	if got := fmt.Sprint(c.Bytes, c.LeftOut, c.Outside); got != "11 [pipe socket] [out passwd]" {
 		t.Error(got)
 	}
 }
