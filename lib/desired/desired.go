@@ -34,7 +34,7 @@ import (
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/converge"
 	"iwx/lib/converge/firewall"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/dns/bind"
 	"iwx/lib/lb"
 	"iwx/lib/lb/endpoint"
@@ -67,20 +67,20 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 
 		// The shared storage.
 		prober := NewProber(now)
-		list[nfs.KindExport] = &nfs.Exporter{File: nfs.ExportsFile, Table: nfs.TableFile, Leases: nfs.LeasesFile, Command: command.Run, Systemctl: systemd.Do}
-		list[nfs.KindMount] = &nfs.Mounter{
-			UnitDir: nfs.UnitDir, KeyDir: filepath.Dir(s.State), Mountinfo: nfs.Mountinfo, Systemctl: systemd.Do, SourcePorts: nfs.SourcePortsDir, Services: lb.Ports(lb.Services()), Client: nfs.LocalClient(),
-			Try: func(ctx context.Context, m nfs.Mount) error {
-				return nfs.Try(ctx, command.Run, s.Run, m)
+		list[storage.KindExport] = &storage.Exporter{File: storage.ExportsFile, Table: storage.TableFile, Leases: storage.LeasesFile, Command: command.Run, Systemctl: systemd.Do}
+		list[storage.KindMount] = &storage.Mounter{
+			UnitDir: storage.UnitDir, KeyDir: filepath.Dir(s.State), Mountinfo: storage.Mountinfo, Systemctl: systemd.Do, SourcePorts: storage.SourcePortsDir, Services: lb.Ports(lb.Services()), Client: storage.LocalClient(),
+			Try: func(ctx context.Context, m storage.Mount) error {
+				return storage.Try(ctx, command.Run, s.Run, m)
 			},
-			Admit: func(ctx context.Context, m nfs.Mount) error {
-				if s.IsManager() || m.Source == nfs.Source(s.Identity.Manager.Addr().String(), m.Path) {
+			Admit: func(ctx context.Context, m storage.Mount) error {
+				if s.IsManager() || m.Source == storage.Source(s.Identity.Manager.Addr().String(), m.Path) {
 					return nil // Setup has tested it, or it is the manager's own.
 				}
-				return nfs.Sharing{Command: command.Run, Dir: s.Run}.FromNewNode(ctx, m)
+				return storage.Sharing{Command: command.Run, Dir: s.Run}.FromNewNode(ctx, m)
 			},
-			Health: func(ctx context.Context, m nfs.Mount) converge.MountHealth {
-				return prober.Check(ctx, []nfs.Mount{m})[0]
+			Health: func(ctx context.Context, m storage.Mount) converge.MountHealth {
+				return prober.Check(ctx, []storage.Mount{m})[0]
 			},
 			Mounted:  vhost.DropLocalViews,
 			FetchKey: func(ctx context.Context) (string, error) { return fetchCephKey(ctx, s, now) },
@@ -141,7 +141,7 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 		},
 		Limits: map[string]time.Duration{
 			statebackup.CopyKind: copyLimit, KindDNS: zonesLimit,
-			nfs.KindMount: unitsLimit, nfs.KindExport: unitsLimit, endpoint.Kind: unitsLimit, mailserver.Kind: unitsLimit, realip.Kind: unitsLimit, KindWeb: unitsLimit,
+			storage.KindMount: unitsLimit, storage.KindExport: unitsLimit, endpoint.Kind: unitsLimit, mailserver.Kind: unitsLimit, realip.Kind: unitsLimit, KindWeb: unitsLimit,
 			failover.KindCorosync: unitsLimit, sftp.Kind: unitsLimit, sftp.PasswordKind: unitsLimit, localhost.Kind: unitsLimit,
 		},
 		Now: now, Log: log,

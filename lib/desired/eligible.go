@@ -11,7 +11,7 @@ import (
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/converge"
 	"iwx/lib/converge/firewall"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/site/realip"
 	"iwx/lib/site/selftest"
@@ -79,7 +79,7 @@ func Eligible(items []converge.Item, status *converge.Status, mounts []converge.
 // programs or SFTP it still serves sites. A fault in alerts or failover must never cause an outage.
 func matters(kind string) bool {
 	switch kind {
-	case statebackup.CopyKind, KindDNS, nfs.KindExport, realip.Kind, mailserver.Kind, sftp.Kind, sftp.PasswordKind,
+	case statebackup.CopyKind, KindDNS, storage.KindExport, realip.Kind, mailserver.Kind, sftp.Kind, sftp.PasswordKind,
 		selftest.Kind, firewall.Kind, alert.Kind, standby.Kind, failover.Kind, failover.KindCorosync:
 		return false
 	}

@@ -9,7 +9,7 @@ import (
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
 	"iwx/lib/lb/vip"
 	"iwx/lib/site/realip"
@@ -26,14 +26,14 @@ func TestUnready(t *testing.T) {
 	result := func(i converge.Item, word, why string) converge.Result {
 		return converge.Result{Kind: i.Kind, Name: i.Name, Digest: i.Digest(), State: word, Error: why}
 	}
-	mount, held := item(nfs.KindMount, "/srv/iwx", "1"), item(vip.Kind, "192.0.2.10", "1")
-	remount := item(nfs.KindMount, "/srv/iwx", "2")
-	ignored := []converge.Item{item(statebackup.CopyKind, "daily", "1"), item(desired.KindDNS, "zones", "1"), item(nfs.KindExport, "/srv/iwx", "1"), item(realip.Kind, "http", "1"),
+	mount, held := item(storage.KindMount, "/srv/iwx", "1"), item(vip.Kind, "192.0.2.10", "1")
+	remount := item(storage.KindMount, "/srv/iwx", "2")
+	ignored := []converge.Item{item(statebackup.CopyKind, "daily", "1"), item(desired.KindDNS, "zones", "1"), item(storage.KindExport, "/srv/iwx", "1"), item(realip.Kind, "http", "1"),
 		item(failover.KindCorosync, "ring", "1"), item(failover.Kind, "automatic", "1"), item(standby.Kind, "mirror", "1"), item(alert.Kind, "manager", "1"), item(sftp.Kind, "host keys", "1")}
 	applied := result(mount, converge.StateOK, "")
 	old := applied
 	old.Digest = ""
-	removal := converge.Result{Kind: nfs.KindMount, Name: "/srv/old", State: converge.StateFailed, Error: "busy", Removal: true}
+	removal := converge.Result{Kind: storage.KindMount, Name: "/srv/old", State: converge.StateFailed, Error: "busy", Removal: true}
 	for _, tt := range []struct {
 		name     string
 		items    []converge.Item

@@ -9,7 +9,7 @@ import (
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/sys/conf"
@@ -31,8 +31,8 @@ func (a standbyApplier) Remove(ctx context.Context, item converge.Item) error {
 const CephKeyShare = "ceph key"
 
 // SealCephKey returns the secret of the manager's Ceph key, encrypted to the standby's key.
-func SealCephKey(storage conf.Storage, recipient string) ([]byte, error) {
-	key, err := nfs.ReadCephKey(storage.CephKey)
+func SealCephKey(settings conf.Storage, recipient string) ([]byte, error) {
+	key, err := storage.ReadCephKey(settings.CephKey)
 	if err != nil {
 		return nil, err
 	}

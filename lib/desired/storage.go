@@ -10,7 +10,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/state"
 	"iwx/lib/sys/lists"
 )
@@ -23,7 +23,7 @@ func (c *Cluster) addExports(profile *items) {
 	}
 	clients := c.memberAddresses()
 	for _, path := range c.Config.Storage.Paths() {
-		profile.add(nfs.ExportItem(c.Identity.ClusterID, path, clients, c.delegates()))
+		profile.add(storage.ExportItem(c.Identity.ClusterID, path, clients, c.delegates()))
 	}
 }
 
@@ -54,12 +54,12 @@ func (c *Cluster) delegates() bool {
 // addMounts adds the items of a node that mounts the shares, or of the manager if n is nil. The standby uses the manager's
 // Ceph key, unless its version is too old to take over.
 func (c *Cluster) addMounts(profile *items, n *cluster.Registration) {
-	storage := c.Config.Storage
-	if c.Sandboxed || !storage.Enabled {
+	settings := c.Config.Storage
+	if c.Sandboxed || !settings.Enabled {
 		return
 	}
-	storage.Server, storage.Delegations = cmp.Or(storage.Server, c.Identity.Manager.Addr().String()), c.delegates()
-	mounts, err := nfs.Mounts(storage, n == nil || n.ID == c.Standby.Node && n.FetchesKey)
+	settings.Server, settings.Delegations = cmp.Or(settings.Server, c.Identity.Manager.Addr().String()), c.delegates()
+	mounts, err := storage.Mounts(settings, n == nil || n.ID == c.Standby.Node && n.FetchesKey)
 	if err != nil {
 		profile.add(converge.Item{}, err)
 	}
@@ -72,20 +72,20 @@ func (c *Cluster) addMounts(profile *items, n *cluster.Registration) {
 }
 
 // NewProber returns a prober of this server's mounts.
-func NewProber(now func() time.Time) *nfs.Prober {
-	return &nfs.Prober{Mountinfo: nfs.Mountinfo, Probe: nfs.Statfs, Now: now}
+func NewProber(now func() time.Time) *storage.Prober {
+	return &storage.Prober{Mountinfo: storage.Mountinfo, Probe: storage.Statfs, Now: now}
 }
 
 // NewWatcher returns the watcher with which a daemon checks the mounts in this server's profile.
-func NewWatcher(store *state.Store, now func() time.Time, log *slog.Logger) *nfs.Watcher {
+func NewWatcher(store *state.Store, now func() time.Time, log *slog.Logger) *storage.Watcher {
 	prober := NewProber(now)
 	prober.Log = log
-	return nfs.NewWatcher(prober, func(ctx context.Context) ([]nfs.Mount, error) {
+	return storage.NewWatcher(prober, func(ctx context.Context) ([]storage.Mount, error) {
 		saved, err := store.Profile().Load(ctx)
 		if err != nil {
 			return nil, err
 		}
-		return nfs.MountsOf(saved.Desired.Document), nil
+		return storage.MountsOf(saved.Desired.Document), nil
 	}, log)
 }
 
@@ -97,5 +97,5 @@ const healthLimit = time.Second
 func Health(ctx context.Context, doc converge.Document, now func() time.Time) []converge.MountHealth {
 	prober := NewProber(now)
 	prober.Limit = healthLimit
-	return prober.Check(ctx, nfs.MountsOf(doc))
+	return prober.Check(ctx, storage.MountsOf(doc))
 }

@@ -15,7 +15,7 @@ import (
 	"iwx/lib/cluster/replay"
 	"iwx/lib/condition"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/queue/attempt"
@@ -83,7 +83,7 @@ func ownStatus(ctx context.Context, server *local.Server, n *cluster.Node) error
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	for _, m := range n.Status.Mounts {
-		if server.IsManager() && m.State == converge.MountOK && nfs.NearlyFull(ctx, m.Path) {
+		if server.IsManager() && m.State == converge.MountOK && storage.NearlyFull(ctx, m.Path) {
 			n.Status.Full = append(n.Status.Full, m.Path)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/condition"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 )
 
 // noteProgress replaces the advice for faults that a node is already working on, as after a takeover or a rejoin. They
@@ -20,7 +20,7 @@ func noteProgress(n *cluster.Node, list []condition.Condition) {
 	for i := range list {
 		c := &list[i]
 		drifted := c.Kind == condition.KindSites && c.Severity == condition.Failed
-		mount := c.Kind == condition.KindStorage || c.Kind == condition.KindProfile && strings.HasPrefix(c.Item, nfs.KindMount+" ")
+		mount := c.Kind == condition.KindStorage || c.Kind == condition.KindProfile && strings.HasPrefix(c.Item, storage.KindMount+" ")
 		switch {
 		case remounting && (drifted || mount):
 			c.Hint = "a remount of the shares" + advice

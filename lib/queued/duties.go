@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/database"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
@@ -47,7 +47,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 		if s.LatestConfig().Storage.Server != "" { // Another server exports the shares.
 			return nil
 		}
-		return nfs.EndLockGrace(filepath.Join("/", s.Root))
+		return storage.EndLockGrace(filepath.Join("/", s.Root))
 	}
 	return append([]daemon.Member{
 		duty("api", m.front.Serve),

@@ -12,7 +12,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/purge"
@@ -87,7 +87,7 @@ type daemonBase struct {
 
 	certificate *local.CertificateKeeper
 	keeper      *converge.Keeper
-	mounts      *nfs.Watcher
+	mounts      *storage.Watcher
 	reloader    *desired.Reloader
 	purges      *purge.Relay
 	selfTest    *upkeep.SelfTester

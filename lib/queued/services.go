@@ -9,7 +9,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/channel"
 	"iwx/lib/cluster/replay"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/nodestatus/logs"
 	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/ops/sites/purge"
@@ -58,8 +58,8 @@ func (d *daemonBase) services() (services channel.Services, end func()) {
 		unit.StartService: channel.Answering(unit.On(d.Root, nil).AwaitStart),
 		unit.CacheService: channel.Answering(d.purges.AskCache),
 		purge.Service:     d.purges.Serve,
-		nfs.WriteService: channel.Answering(func(ctx context.Context, r nfs.WriteRequest) string {
-			if err := (nfs.Sharing{Command: command.Run, Dir: d.Run}).WriteOnNode(ctx, r); err != nil {
+		storage.WriteService: channel.Answering(func(ctx context.Context, r storage.WriteRequest) string {
+			if err := (storage.Sharing{Command: command.Run, Dir: d.Run}).WriteOnNode(ctx, r); err != nil {
 				return fault.Message(err)
 			}
 			return ""

@@ -37,7 +37,7 @@ func (all imports) chains(pkg string) map[string]string {
 }
 
 // driverPackages matches the packages that configure the kernel or another server program.
-const driverPackages = `converge/nfs|lb/(ipvs|haproxy|vip|pulse|endpoint)|dns/bind|mail/(mailserver|mailimport)|` +
+const driverPackages = `converge/storage|lb/(ipvs|haproxy|vip|pulse|endpoint)|dns/bind|mail/(mailserver|mailimport)|` +
 	`site/(account|vhost|webconf|webmodule|phpfpm|unit|pagecache|supervisor|sandbox|sftp|realip|localhost)|cluster/standby`
 
 func TestWhatLayersMustNotDependOn(t *testing.T) {
@@ -78,18 +78,18 @@ func TestWhatLayersMustNotDependOn(t *testing.T) {
 
 func TestProgramsRunThroughPackageCommand(t *testing.T) {
 	supervisors := map[string]string{
-		"lib/sys/command":             "implements the policy",
-		"lib/sys/testenv":             "builds programs for tests",
-		"lib/queue/attempt":           "starts a shim that outlives the daemon",
-		"lib/queue/attempt/shim":      "supervises a queued command",
-		"lib/local/held":              "hands the terminal and signals to iwx-queue run's command",
-		"lib/site/sandbox":            "starts a site's processes in their namespaces",
-		"lib/site/job":                "runs a cron job",
-		"lib/site/unit/daemon.go":     "starts iwx-sited without systemd",
-		"lib/site/localhost":          "starts the database relay without systemd",
-		"lib/converge/nfs/release.go": "leaves an umount behind that hangs in the kernel",
-		"lib/database/sandbox.go":     "supervises a temporary MariaDB",
-		"lib/mail/mailimport":         "keeps an IMAP session open until it has logged out",
+		"lib/sys/command":                 "implements the policy",
+		"lib/sys/testenv":                 "builds programs for tests",
+		"lib/queue/attempt":               "starts a shim that outlives the daemon",
+		"lib/queue/attempt/shim":          "supervises a queued command",
+		"lib/local/held":                  "hands the terminal and signals to iwx-queue run's command",
+		"lib/site/sandbox":                "starts a site's processes in their namespaces",
+		"lib/site/job":                    "runs a cron job",
+		"lib/site/unit/daemon.go":         "starts iwx-sited without systemd",
+		"lib/site/localhost":              "starts the database relay without systemd",
+		"lib/converge/storage/release.go": "leaves an umount behind that hangs in the kernel",
+		"lib/database/sandbox.go":         "supervises a temporary MariaDB",
+		"lib/mail/mailimport":             "keeps an IMAP session open until it has logged out",
 	}
 	for _, s := range tree(t) {
 		if supervisors[s.pkg()]+supervisors[s.name] != "" {

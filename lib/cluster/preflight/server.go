@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster/prereq"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/lb/vip"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
@@ -271,7 +271,7 @@ func (h Host) selinux(ctx context.Context) Result {
 		for _, path := range h.Storage.Paths() {
 			out, err := h.Command(ctx, "matchpathcon", "-n", path)
 			if err == nil && !strings.Contains(string(out), ":httpd_sys_") {
-				return warn(fmt.Sprintf("semanage fcontext -a -e %s %[2]s && restorecon -R %[2]s", nfs.DefaultShare, path), "SELinux denies web servers access to %s", path)
+				return warn(fmt.Sprintf("semanage fcontext -a -e %s %[2]s && restorecon -R %[2]s", storage.DefaultShare, path), "SELinux denies web servers access to %s", path)
 			}
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"iwx/lib/cluster/prereq"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -83,13 +83,13 @@ func (h Host) shares(context.Context) Result {
 	if r, yes := h.unshared(); yes {
 		return r
 	}
-	mounted, err := os.ReadFile(filepath.Join(h.Sys, nfs.Mountinfo))
+	mounted, err := os.ReadFile(filepath.Join(h.Sys, storage.Mountinfo))
 	if err != nil {
 		return fail("", "%v", err)
 	}
 	var parts []string
 	for _, path := range h.Storage.Paths() {
-		if err := nfs.CheckShare(h.Sys, path); err != nil {
+		if err := storage.CheckShare(h.Sys, path); err != nil {
 			return fail(fault.HintOf(err), "%v", err)
 		}
 		// A client that invents file handles reaches the whole file system, exports(5).
@@ -115,8 +115,8 @@ func (h Host) mounts(ctx context.Context) Result {
 		return warn("", "cannot list the mounts: %v", err)
 	}
 	mounted := host.ParseMounts(string(info))
-	own, err := nfs.Mounts(h.Storage, true)
-	nodes, nodeErr := nfs.Mounts(h.Storage, false)
+	own, err := storage.Mounts(h.Storage, true)
+	nodes, nodeErr := storage.Mounts(h.Storage, false)
 	if err = cmp.Or(err, nodeErr); err != nil {
 		return fail(fault.HintOf(err), "%v", err)
 	}
@@ -125,7 +125,7 @@ func (h Host) mounts(ctx context.Context) Result {
 		if h.Storage.Server == "" {
 			m.Source = ""
 		}
-		if err := nfs.CheckMountPoint(h.Sys, mounted, m); err != nil && !h.MountPointsInUse {
+		if err := storage.CheckMountPoint(h.Sys, mounted, m); err != nil && !h.MountPointsInUse {
 			return fail(fault.HintOf(err), "%v", err)
 		}
 		if m.Source == "" {
@@ -147,11 +147,11 @@ func (h Host) mounts(ctx context.Context) Result {
 }
 
 // tryShare mounts an external share. If it has the homes, it also tests that the manager and a node can share it.
-func (h Host) tryShare(ctx context.Context, own, node nfs.Mount) Result {
+func (h Host) tryShare(ctx context.Context, own, node storage.Mount) Result {
 	dir := filepath.Join(h.Sys, "run")
-	err := nfs.Try(ctx, h.Command, dir, own)
+	err := storage.Try(ctx, h.Command, dir, own)
 	if err == nil && h.Role == Manager && host.Within(h.Homes, own.Path) {
-		sharing := nfs.Sharing{Command: h.Command, Dir: dir} // There may be no node yet, so a second mount stands in.
+		sharing := storage.Sharing{Command: h.Command, Dir: dir} // There may be no node yet, so a second mount stands in.
 		err = sharing.FromManager(ctx, own, node, sharing.Write)
 	}
 	if err == nil && h.Storage.IsCeph() {
@@ -162,13 +162,13 @@ func (h Host) tryShare(ctx context.Context, own, node nfs.Mount) Result {
 	switch {
 	case err == nil:
 		return ok("")
-	case errors.Is(err, nfs.ErrGrace):
+	case errors.Is(err, storage.ErrGrace):
 		return warn("test it later: iwx-cluster-setup preflight", "%s was not tested: %v", own.Source, err)
-	case errors.Is(err, nfs.ErrUnsafe), h.Storage.IsCeph():
+	case errors.Is(err, storage.ErrUnsafe), h.Storage.IsCeph():
 		return fail(cmp.Or(fault.HintOf(err), "see iwx-storage(7)"), "%s cannot be used: %v", own.Source, err)
-	case errors.Is(err, nfs.ErrSquashed):
+	case errors.Is(err, storage.ErrSquashed):
 		return fail("export it to this server with the options rw,no_root_squash; see exports(5)", "%s holds the site homes, but %v", own.Source, err)
-	case strings.Contains(err.Error(), "not supported") && nfs.Try(ctx, h.Command, dir, older) == nil:
+	case strings.Contains(err.Error(), "not supported") && storage.Try(ctx, h.Command, dir, older) == nil:
 		return fail("iwx-cluster-setup config set storage.options=nfsvers=4.1", "%s has NFS 4.1, but not 4.2", own.Source)
 	}
 	return fail("check that the server exports it to this address and that port 2049 is open", "%s cannot be mounted: %v", own.Source, err)
@@ -178,7 +178,7 @@ func (h Host) tryShare(ctx context.Context, own, node nfs.Mount) Result {
 // affected, so an existing cluster is only warned. Each node checks itself before its first mount.
 func (h Host) cephKernel() Result {
 	const remedy = "install a newer kernel on every server; see CEPHFS in iwx-storage(7)"
-	switch err := nfs.Kernel(h.Sys).CheckRootSquash(); {
+	switch err := storage.Kernel(h.Sys).CheckRootSquash(); {
 	case err == nil:
 		return ok("")
 	case h.Role == Manager && h.Existing.Role == "" && !h.Restores:

@@ -11,7 +11,7 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// MountWatcher provides the health of the node's mounts. nfs.Watcher implements it.
+// MountWatcher provides the health of the node's mounts. storage.Watcher implements it.
 type MountWatcher interface {
 	Changed() <-chan struct{}
 	Checked() (health []converge.MountHealth, epoch uint64)

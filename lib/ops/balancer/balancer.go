@@ -17,7 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
 	"iwx/lib/lb"
 	"iwx/lib/lb/haproxy"
@@ -57,7 +57,7 @@ type balancer struct {
 	checker    *health.Checker
 	reconciler *lb.Reconciler
 	proxy      *haproxy.Engine
-	mounts     *nfs.Watcher // this server's own
+	mounts     *storage.Watcher // this server's own
 	wanted     atomic.Pointer[wanted]
 	dirty      wait.Signal // verdicts have changed
 	status     string      // the last one for systemd

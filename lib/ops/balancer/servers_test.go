@@ -12,7 +12,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/lb"
@@ -34,8 +34,8 @@ func must(t testing.TB, err error) {
 // TestManagerIsAMember: the manager needs its profile and its mounts like a node, but not those
 // shares that it exports itself.
 func TestManagerIsAMember(t *testing.T) {
-	export := converge.Result{Kind: nfs.KindExport, Name: "/srv/iwx", State: converge.StateFailed, Error: "nfs-server is not installed"}
-	mount := converge.Result{Kind: nfs.KindMount, Name: "/srv/iwx", State: converge.StateFailed, Error: "no such host"}
+	export := converge.Result{Kind: storage.KindExport, Name: "/srv/iwx", State: converge.StateFailed, Error: "nfs-server is not installed"}
+	mount := converge.Result{Kind: storage.KindMount, Name: "/srv/iwx", State: converge.StateFailed, Error: "no such host"}
 	mounted, hung := mount, []converge.MountHealth{{Path: "/srv/iwx", State: converge.MountHung}}
 	mounted.State, mounted.Error = converge.StateOK, ""
 	elsewhere := mounted

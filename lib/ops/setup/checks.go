@@ -17,7 +17,7 @@ import (
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/cluster/standby"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
 	"iwx/lib/site/realip"
 	"iwx/lib/sys/command"
@@ -32,7 +32,7 @@ const CheckLimit = 10 * time.Second
 // CheckLimit even when all is well, and notices a dead server by itself.
 func limitFor(h preflight.Host) time.Duration {
 	if h.Role == preflight.Manager && h.Storage.Server != "" {
-		return CheckLimit + nfs.SharingLimit + time.Duration(len(h.Storage.Shares))*nfs.TryLimit
+		return CheckLimit + storage.SharingLimit + time.Duration(len(h.Storage.Shares))*storage.TryLimit
 	}
 	return CheckLimit
 }

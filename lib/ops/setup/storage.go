@@ -14,7 +14,7 @@ import (
 	"iwx/lib/cluster/channel"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/prereq"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -49,14 +49,14 @@ var errUnreachable = errors.New("cannot ask it")
 // testStorageWithNodes has each node write to the share with the homes while the manager watches.
 func (here *Host) testStorageWithNodes() error {
 	nodes, err := here.Store.Statuses(here.Ctx)
-	own, ownErr := nfs.Mounts(here.Config.Storage, true)
-	theirs, theirErr := nfs.Mounts(here.Config.Storage, false)
-	share := slices.IndexFunc(own, func(m nfs.Mount) bool { return host.Within(here.Config.Homes(), m.Path) })
+	own, ownErr := storage.Mounts(here.Config.Storage, true)
+	theirs, theirErr := storage.Mounts(here.Config.Storage, false)
+	share := slices.IndexFunc(own, func(m storage.Mount) bool { return host.Within(here.Config.Homes(), m.Path) })
 	if err = cmp.Or(err, ownErr, theirErr); err != nil || share < 0 || !here.Config.Storage.Enabled {
 		return err
 	}
 	ended := here.AnnounceIfSlow("test the new storage with the nodes")
-	sharing, results := nfs.Sharing{Command: command.Run, Dir: here.Run}, make([]error, len(nodes))
+	sharing, results := storage.Sharing{Command: command.Run, Dir: here.Run}, make([]error, len(nodes))
 	var tests sync.WaitGroup
 	slots := make(chan struct{}, 8)
 	for i := range nodes {
@@ -72,7 +72,7 @@ func (here *Host) testStorageWithNodes() error {
 	ended()
 	var failures []string
 	for i, err := range results {
-		if errors.Is(err, errUnreachable) || errors.Is(err, nfs.ErrGrace) {
+		if errors.Is(err, errUnreachable) || errors.Is(err, storage.ErrGrace) {
 			here.Warnf("the storage was not tested with %s: %v", nodes[i].Name, err)
 		} else if err != nil {
 			failures = append(failures, fmt.Sprintf("%s cannot use %s: %v", nodes[i].Name, own[share].Source, err))
@@ -86,10 +86,10 @@ func (here *Host) testStorageWithNodes() error {
 }
 
 // writerOn returns the writer that a node's daemon offers.
-func (here *Host) writerOn(node *cluster.Node) nfs.Writer {
-	return func(ctx context.Context, r nfs.WriteRequest) error {
+func (here *Host) writerOn(node *cluster.Node) storage.Writer {
+	return func(ctx context.Context, r storage.WriteRequest) error {
 		var failure string
-		if err := channel.Ask(ctx, here.Run, node, nfs.WriteService, r, &failure); err != nil {
+		if err := channel.Ask(ctx, here.Run, node, storage.WriteService, r, &failure); err != nil {
 			return fmt.Errorf("%w: %w", errUnreachable, err)
 		} else if failure != "" {
 			return errors.New(failure)

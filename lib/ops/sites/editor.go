@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/render"
@@ -396,7 +396,7 @@ func CheckShare(ctx context.Context, server *local.Server) error {
 			return err
 		}
 		// This waits longer than a status page, since the share may still be busy with the last import or restore.
-		for _, health := range desired.NewProber(server.Now).Check(ctx, nfs.MountsOf(wanted.Document)) {
+		for _, health := range desired.NewProber(server.Now).Check(ctx, storage.MountsOf(wanted.Document)) {
 			if health.Path == share && health.State != converge.MountOK {
 				return fault.Hint(fault.New(fault.Failed, "share %s is %s: %s", share, health.State, cmp.Or(health.Error, "its server is not responding")),
 					"iwx-cluster-setup status")

@@ -22,7 +22,7 @@ import (
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/condition"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer"
@@ -296,11 +296,11 @@ func (r *inspection) reportClock(manager time.Time) {
 // reportExports reports the shares that a manager exports, and whether the NFS server has them. It
 // also works if the NFS server is down.
 func (r *inspection) reportExports(doc converge.Document) {
-	exports := nfs.ExportsOf(doc)
+	exports := storage.ExportsOf(doc)
 	if len(exports) == 0 {
 		return
 	}
-	paths := lists.Map(exports, func(e nfs.Export) string { return e.Path })
+	paths := lists.Map(exports, func(e storage.Export) string { return e.Path })
 	r.Exports = human.Mark{Text: strings.Join(paths, " ") + " to " + human.Count(exports[0].Clients, "node", "nodes"), Level: human.Good}
 	if exports[0].Clients == 0 {
 		return
@@ -311,12 +311,12 @@ func (r *inspection) reportExports(doc converge.Document) {
 		r.add(condition.KindStorage, "not served", condition.Failed, "the NFS server is not running", "systemctl start nfs-server")
 		return
 	}
-	text, err := os.ReadFile(nfs.TableFile)
+	text, err := os.ReadFile(storage.TableFile)
 	if err != nil {
 		r.add(condition.KindStorage, "unknown", condition.Unknown, fault.Message(err), "exportfs -ra")
 		return
 	}
-	table := nfs.ParseTable(string(text))
+	table := storage.ParseTable(string(text))
 	for _, e := range exports {
 		if len(table[e.Path]) != e.Clients {
 			r.add(condition.KindStorage, "not exported", condition.Failed, fmt.Sprintf("%s is exported to %d of %s", e.Path, len(table[e.Path]), human.Count(e.Clients, "node", "nodes")), "iwx-cluster-setup profile")

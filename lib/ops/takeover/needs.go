@@ -22,7 +22,7 @@ import (
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge/firewall"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/database"
 	"iwx/lib/desired"
 	"iwx/lib/lb"
@@ -163,7 +163,7 @@ func (s *survey) needs() (list []need) {
 	if config.Storage.IsCeph() {
 		list = append(list, need{name: "ceph key", without: "it could not create sites, because it has mounted CephFS with the key of the nodes", remote: true,
 			check: func(context.Context) (bool, string) {
-				return !nfs.HasFormerKey(config.Homes()), "iwx-node reboot " + s.Identity.Name
+				return !storage.HasFormerKey(config.Homes()), "iwx-node reboot " + s.Identity.Name
 			}})
 	}
 	list = append(list, need{name: "ufw", without: "its firewall would block visitors or nodes", check: s.ufw, remote: true})

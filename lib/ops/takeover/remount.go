@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
@@ -62,7 +62,7 @@ func (m remount) edited() (string, error) {
 // directory then has the stale files that the mount used to hide, which must not be merged.
 func (r *rejoining) checkNotHidden(share string) error {
 	m := r.remountOf(share)
-	unit, _ := atomicfile.ReadText(filepath.Join("/", r.Root, nfs.UnitDir, nfs.UnitName(share, "mount")))
+	unit, _ := atomicfile.ReadText(filepath.Join("/", r.Root, storage.UnitDir, storage.UnitName(share, "mount")))
 	if strings.Contains(unit, "\nWhat="+m.to+"\n") {
 		return fault.Hint(fault.New(fault.Failed, "nothing was changed, because %s is not mounted at %s", m.to, m.from),
 			"mount --bind %s %s && iwx-standby rejoin", m.to, m.from)

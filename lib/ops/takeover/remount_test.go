@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/host"
@@ -69,7 +69,7 @@ func TestAShareThatIsNotMountedIsRefused(t *testing.T) {
 	r := &rejoining{Host: &setup.Host{Server: &local.Server{Paths: host.At(root)}}}
 	r.Config.Standby.Directory = "/mirror"
 	share, mirror := root+"/srv/iwx", root+"/mirror/files/srv/iwx"
-	unit := filepath.Join(nfs.UnitDir, "srv-iwx.mount")
+	unit := filepath.Join(storage.UnitDir, "srv-iwx.mount")
 	for _, tt := range []struct{ file, text, want string }{
 		{"etc/fstab", "/dev/vda1 / ext4\n", ""},
 		{"etc/fstab", "/dev/vdb1 " + mirror + " ext4\n", ""},

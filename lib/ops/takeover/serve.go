@@ -12,7 +12,7 @@ import (
 	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
 	"iwx/lib/lb"
 	"iwx/lib/lb/vip"
@@ -77,7 +77,7 @@ func (p *promotion) beginServing(balancing *lb.Setup) error {
 		return err
 	}
 	defer p.awaitMail()
-	for _, kind := range []string{nfs.KindExport, sftp.Kind} {
+	for _, kind := range []string{storage.KindExport, sftp.Kind} {
 		items, err := p.begin(profile.Document, kind)
 		for _, item := range items {
 			if err == nil {
@@ -85,7 +85,7 @@ func (p *promotion) beginServing(balancing *lb.Setup) error {
 			}
 		}
 	}
-	nfs.EndGrace()
+	storage.EndGrace()
 	release := p.holdClients(balancing)
 	defer release()
 	balance := p.startBalancer(balancing)

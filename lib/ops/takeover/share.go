@@ -11,7 +11,7 @@ import (
 
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/local"
 	"iwx/lib/local/teardown"
 	"iwx/lib/mail/mailserver"
@@ -63,7 +63,7 @@ func (p *promotion) takeShares() error {
 		if err := take(files, share); err != nil {
 			return fault.Hint(fmt.Errorf("the files of %s: %w", share, err), "fix the cause, then: iwx-standby promote")
 		}
-		mounts = append(mounts, nfs.UnitName(share, "mount"))
+		mounts = append(mounts, storage.UnitName(share, "mount"))
 	}
 	if p.Sandboxed() || mounts == nil {
 		return nil
@@ -110,18 +110,18 @@ func (p *promotion) unmountShares(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	mounter, _ := p.Converger().Appliers[nfs.KindMount].(*nfs.Mounter)
+	mounter, _ := p.Converger().Appliers[storage.KindMount].(*storage.Mounter)
 	if mounter == nil {
 		return nil
 	}
 	mounter.NoReload = true // systemd reloads when the path gets its next unit
 	if p.IsManager() {      // their server is gone, which would take seconds to find out
-		mounter.Health = func(_ context.Context, m nfs.Mount) converge.MountHealth {
+		mounter.Health = func(_ context.Context, m storage.Mount) converge.MountHealth {
 			return converge.MountHealth{Path: m.Path, State: converge.MountHung}
 		}
 	}
 	for _, item := range saved.Begun {
-		if item.Kind != nfs.KindMount {
+		if item.Kind != storage.KindMount {
 			continue
 		}
 		err := mounter.Remove(ctx, item)
@@ -159,8 +159,8 @@ WantedBy=local-fs.target
 
 // writeMount writes the unit that mounts the mirror of a share in its place.
 func (p *promotion) writeMount(files, share string) error {
-	name := nfs.UnitName(share, "mount")
-	path := filepath.Join(nfs.UnitDir, name)
+	name := storage.UnitName(share, "mount")
+	path := filepath.Join(storage.UnitDir, name)
 	// reset undoes the last note first, and needs the file to disable the unit.
 	if err := p.NoteForReset(teardown.File, path); err != nil {
 		return err
@@ -198,7 +198,7 @@ func CheckMounted(ctx context.Context, s *local.Server) error {
 		shares = append(shares, mailserver.Mailboxes)
 	}
 	for _, share := range shares {
-		if text, _ := atomicfile.ReadText(filepath.Join(nfs.UnitDir, nfs.UnitName(share, "mount"))); !strings.Contains(text, "\nOptions=bind\n") {
+		if text, _ := atomicfile.ReadText(filepath.Join(storage.UnitDir, storage.UnitName(share, "mount"))); !strings.Contains(text, "\nOptions=bind\n") {
 			return fault.Hint(fault.New(fault.Busy, "the promotion of this server has not mounted %s yet", share), "iwx-standby promote")
 		}
 	}

@@ -23,7 +23,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/systemd"
@@ -36,7 +36,7 @@ const Socket = "/run/iwx-locks/socket"
 func ReadOnlyRecord(uid uint32) string { return fmt.Sprint("/run/iwx-locks/read-only-", uid) }
 
 // Needed reports whether the programs of a site in this directory need the filter.
-func Needed(dir string) bool { return nfs.Exported(dir) || nfs.Delegated(dir) }
+func Needed(dir string) bool { return storage.Exported(dir) || storage.Delegated(dir) }
 
 // Start starts the service unless it is running.
 func Start(ctx context.Context) error {
@@ -237,7 +237,7 @@ func (c *call) noteReadOnly(fd int) {
 	var stat unix.Stat_t
 	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", c.thread))
 	file, _ := os.Readlink(fmt.Sprint("/proc/self/fd/", fd))
-	if bytes.HasPrefix(name, []byte("php")) && nfs.Exported(file) && unix.Fstat(fd, &stat) == nil && stat.Mode&unix.S_IFMT == unix.S_IFREG {
+	if bytes.HasPrefix(name, []byte("php")) && storage.Exported(file) && unix.Fstat(fd, &stat) == nil && stat.Mode&unix.S_IFMT == unix.S_IFREG {
 		_ = os.Symlink(file, ReadOnlyRecord(stat.Uid))
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"syscall"
 
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
@@ -58,7 +58,7 @@ func (s *Server) MountSites(ctx context.Context, dirs ...string) error {
 			names = append(names, u.name)
 		}
 		added = append(added, dir)
-		automounts = append(automounts, nfs.UnitName(MountRoot+dir, "automount"))
+		automounts = append(automounts, storage.UnitName(MountRoot+dir, "automount"))
 	}
 	if added == nil {
 		return nil
@@ -89,16 +89,16 @@ func (s *Server) unmountStale(ctx context.Context, dir string) error {
 	if err := syscall.Unmount(sourceRoot+dir, syscall.MNT_DETACH); err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.ENOENT) {
 		return &os.PathError{Op: "unmount", Path: sourceRoot + dir, Err: err}
 	}
-	return systemd.Do(ctx, "restart", nfs.UnitName(MountRoot+dir, "automount"))
+	return systemd.Do(ctx, "restart", storage.UnitName(MountRoot+dir, "automount"))
 }
 
 // DropLocalViews unmounts Apache's views of a share that has just been mounted, except those of the share itself. A request that came
 // before has left one of an empty directory, for which Apache answers 403. The next request mounts them again.
 func DropLocalViews(share string) {
-	info, _ := os.ReadFile(nfs.Mountinfo)
+	info, _ := os.ReadFile(storage.Mountinfo)
 	for _, m := range host.ParseMounts(string(info)) {
 		isView := host.Within(m.Path, MountRoot+share) || host.Within(m.Path, sourceRoot+share)
-		if isView && m.Type != "autofs" && !nfs.IsShare(m) {
+		if isView && m.Type != "autofs" && !storage.IsShare(m) {
 			_ = syscall.Unmount(m.Path, syscall.MNT_DETACH) // iwx-site check reports one that stays
 		}
 	}
@@ -181,9 +181,9 @@ type unitFile struct{ name, text string }
 // reads a site, so that nothing else waits for the storage.
 func units(dir string) []unitFile {
 	return []unitFile{
-		{nfs.UnitName(sourceRoot+dir, "mount"), mountUnit(dir, sourceRoot+dir, "bind,nosymfollow,nosuid,nodev")},
-		{nfs.UnitName(MountRoot+dir, "mount"), mountUnit(sourceRoot+dir, MountRoot+dir, "bind")},
-		{nfs.UnitName(MountRoot+dir, "automount"), fmt.Sprintf(`# Written by iwx-site(8).
+		{storage.UnitName(sourceRoot+dir, "mount"), mountUnit(dir, sourceRoot+dir, "bind,nosymfollow,nosuid,nodev")},
+		{storage.UnitName(MountRoot+dir, "mount"), mountUnit(sourceRoot+dir, MountRoot+dir, "bind")},
+		{storage.UnitName(MountRoot+dir, "automount"), fmt.Sprintf(`# Written by iwx-site(8).
 [Unit]
 Description=The sites in %s for Apache, when they are wanted
 Documentation=man:iwx-site(8)
@@ -233,7 +233,7 @@ func (s *Server) UnmountSites(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	prefix, _ := strings.CutSuffix(nfs.UnitName(MountRoot, "mount"), ".mount")
+	prefix, _ := strings.CutSuffix(storage.UnitName(MountRoot, "mount"), ".mount")
 	var names []string
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), prefix+"-") {
@@ -284,13 +284,13 @@ func (s *Server) WhyUnmounted(ctx context.Context, dir string) (what string, sta
 		return "", false, nil
 	}
 	return fmt.Sprintf("%s is not mounted with nosymfollow, but %s reads the sites there: systemctl status '%s'",
-		MountRoot+dir, s.Name, nfs.UnitName(MountRoot+dir, "mount")), true, nil
+		MountRoot+dir, s.Name, storage.UnitName(MountRoot+dir, "mount")), true, nil
 }
 
 // mounts reports whether Apache reads the sites in a directory through a mount.
 func (s *Server) mounts(dir string) bool {
 	// systemctl enable makes this link when all units exist.
-	_, err := os.Stat(filepath.Join(s.belowRoot(unitDir), "remote-fs.target.wants", nfs.UnitName(MountRoot+dir, "automount")))
+	_, err := os.Stat(filepath.Join(s.belowRoot(unitDir), "remote-fs.target.wants", storage.UnitName(MountRoot+dir, "automount")))
 	return s.Syntax == "apache" && s.Root == "" && err == nil
 }
 

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/testenv"
@@ -139,7 +139,7 @@ func mountSites(t *testing.T, homes string) {
 	if err := unix.Unmount(share, 0); err != nil {
 		t.Error(err)
 	}
-	if _, err := command.Combined(ctx, "systemctl", "--no-ask-password", "start", "--", nfs.UnitName(MountRoot+homes, "mount")); err != nil { // as the automount does
+	if _, err := command.Combined(ctx, "systemctl", "--no-ask-password", "start", "--", storage.UnitName(MountRoot+homes, "mount")); err != nil { // as the automount does
 		t.Error(err)
 	}
 

@@ -11,7 +11,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/condition"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
 	"iwx/lib/lb"
 	"iwx/lib/local"
@@ -217,7 +217,7 @@ func describeMove(c *cli.Context, server *local.Server, node *cluster.Node, to, 
 			}
 			switch {
 			case slices.ContainsFunc(oldProfiles[i].Items, same):
-			case item.Kind == nfs.KindExport && former.IsValid():
+			case item.Kind == storage.KindExport && former.IsValid():
 				lines = append(lines, fmt.Sprintf("on %s: %s to %s, and to %s until %s has moved", where, item, to, former, node.Name))
 			default:
 				lines = append(lines, fmt.Sprintf("on %s: %s", where, item))

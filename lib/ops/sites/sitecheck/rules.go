@@ -8,7 +8,7 @@ import (
 
 	"iwx/lib/condition"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/render"
@@ -101,7 +101,7 @@ func checkRules(ctx context.Context, server *local.Server, domain string) (list 
 		if row.Deleted || row.Suspended || !row.ServesFiles() || domain != "" && row.Domain != domain || ctx.Err() != nil {
 			continue
 		}
-		if nfs.Exported(row.Dir) || server.Config.Storage.Server != "" {
+		if storage.Exported(row.Dir) || server.Config.Storage.Server != "" {
 			list = append(list, unsafeOnNFS(server.Root, &row.Site, server.Config.Storage.Delegations)...)
 		}
 		docroot, err := realDocroot(server.Root, &row.Site)

@@ -23,7 +23,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
 	"iwx/lib/lb"
 	"iwx/lib/lb/endpoint"
@@ -276,7 +276,7 @@ func (r *Role) stopChanges(ctx context.Context, to string) error {
 
 // changesFiles reports whether clients change files through an item of the manager's profile.
 func changesFiles(item converge.Item) bool {
-	return item.Kind == nfs.KindExport || item.Kind == endpoint.Kind
+	return item.Kind == storage.KindExport || item.Kind == endpoint.Kind
 }
 
 // isVirtual reports whether an item is a virtual IP, and not the quorum IP, at which the standby connects.

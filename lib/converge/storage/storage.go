@@ -1,5 +1,5 @@
-// Package nfs sets up the shared storage: the manager exports directories, the nodes mount
-// them, and check whether the mounts answer.
+// Package storage sets up the shared storage, on NFS or CephFS. The manager exports directories unless an outside
+// server has them; the servers mount them, and check that the mounts respond.
 //
 // It writes files for the system's own parts, and drives these:
 // exports(5) and exportfs(8) on the server, systemd.mount(5) and
@@ -9,7 +9,7 @@
 // It never accesses a path on a mounted share in its own process: if the server is dead, the
 // process hangs in the kernel, and no signal ends it. It reads the mounts from proc(5), and
 // probes run in a child that can be killed.
-package nfs
+package storage
 
 import (
 	"crypto/sha256"

@@ -1,4 +1,4 @@
-package nfs
+package storage
 
 import (
 	"net/netip"
