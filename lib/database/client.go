@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -78,6 +79,8 @@ func (s *Server) asAdmin(ctx context.Context, program string, args ...string) *e
 	cmd := command.New(ctx, program, append(s.options(), args...)...)
 	if s.login != "" {
 		cmd.Env = append(cmd.Env, noHome)
+	} else if s.own && s.tls == nil { // Loading the system's CAs, which it would not use, takes longer than a query.
+		cmd.Env = append(cmd.Env, "SSL_CERT_FILE="+os.DevNull)
 	}
 	return cmd
 }

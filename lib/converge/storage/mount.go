@@ -50,6 +50,9 @@ type Mounter struct {
 	Mounted func(path string)
 	// NoReload leaves the daemon-reload at the end of Remove to the caller.
 	NoReload bool
+	// Successor, unless nil, returns the unit that the caller will give a path after Remove. A forced unmount has to
+	// reload systemd, and then loads that unit, so that the caller needs no second reload.
+	Successor func(path string) string
 }
 
 // mounting is a mount that is checked or changed.
@@ -315,7 +318,11 @@ func (g *mounting) unmount(ctx context.Context, source string) error {
 	remains := fmt.Errorf("%s is in use, so %s stays mounted; to see what is using it: fuser -vm %s", g.Path, source, g.Path)
 	if h := g.Health(ctx, present); h.State == converge.MountHung || h.Stale() {
 		remains = fmt.Errorf("detaching the old mount of %s is still in progress", source) // Open files do not prevent it.
-		if err := atomicfile.Write(g.file("mount"), []byte(mountUnit(present, g.keyFile())+forcedUnmount+g.made()), 0o644); err != nil {
+		unit := mountUnit(present, g.keyFile())
+		if g.Successor != nil {
+			unit = unitHead + g.Successor(g.Path) + "\n[Mount]\n"
+		}
+		if err := atomicfile.Write(g.file("mount"), []byte(unit+forcedUnmount+g.made()), 0o644); err != nil {
 			return err
 		}
 		if err := g.Systemctl(ctx, "daemon-reload"); err != nil {

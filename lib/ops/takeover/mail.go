@@ -115,6 +115,10 @@ type mailStart struct {
 	done    <-chan error
 }
 
+// pagesFirst reports whether mail starts only after the sites. In a switchover, mail clients are waiting like visitors,
+// and must not be refused. In an automatic failover, they have failed already, and will try again.
+func (p *promotion) pagesFirst() bool { return p.known.Automatic }
+
 // startMail halts a node's mail servers, and starts the manager's in the background, unless that has been done.
 func (p *promotion) startMail() error {
 	if p.mail != nil || !p.EnablesUnits() || p.QueueDaemon().Runs() {
@@ -128,7 +132,7 @@ func (p *promotion) startMail() error {
 		return fault.Hint(err, "systemctl stop postfix dovecot; then: iwx-standby promote")
 	}
 	addresses, begin := context.WithCancel(p.Ctx)
-	if !slices.ContainsFunc(profile.Items, func(item converge.Item) bool {
+	if !p.pagesFirst() && !slices.ContainsFunc(profile.Items, func(item converge.Item) bool {
 		var spec mailserver.Spec
 		return item.Kind == mailserver.Kind && item.Decode(&spec) == nil && spec.Listen != nil
 	}) {

@@ -61,6 +61,8 @@ type promotion struct {
 
 	promoted func() (wasReplica bool, err error) // waits for beginReplica
 
+	reloadLater bool // systemd already has the share's new unit, so its next reload can wait until visitors are served
+
 	mail      *mailStart
 	messages  stranded.Keys // the recent ones in the mirror
 	lateMail  int           // messages that were added to it

@@ -28,10 +28,12 @@ import (
 
 // Times in which a new manager begins to serve.
 const (
-	engineLimit = 20 * time.Second // for the engine; clients wait
-	firstChecks = time.Second      // for the balancer to check the services that are running
-	freeLimit   = 30 * time.Second // for an old manager to give up its addresses
-	routeLimit  = time.Minute      // for one run of standby.address_command
+	engineLimit   = 20 * time.Second // for the engine; clients wait
+	firstChecks   = time.Second      // for the balancer to check the services that are running
+	headStart     = time.Second      // for the first pages, before mail and the daemon take up the processors
+	mailHeadStart = 5 * time.Second  // at most, for mail to start before the daemon
+	freeLimit     = 30 * time.Second // for an old manager to give up its addresses
+	routeLimit    = time.Minute      // for one run of standby.address_command
 )
 
 // serve starts the services of the new manager and enables their units.
@@ -47,7 +49,11 @@ func (p *promotion) serve() error {
 	} else if err := p.routeAddresses(); err != nil {
 		return err
 	}
-	p.closeHandover()
+	if p.closeHandover(); p.reloadLater {
+		if err := systemd.Do(p.Ctx, "daemon-reload"); err != nil {
+			return err
+		}
+	}
 	_, err = p.TakeSteps([]setup.Step{p.UnitStep(managerUnits(&balancing)...)})
 	if err == nil && !p.QueueDaemon().Runs() {
 		err = fault.Hint(fault.New(fault.Busy, "the promotion is not complete: iwx-queued is not running, so the other nodes cannot connect"),
@@ -98,6 +104,14 @@ func (p *promotion) beginServing(balancing *lb.Setup) error {
 		return err
 	}
 	_ = os.WriteFile(p.SiteRush, []byte("\n"), 0o644) // Without it, slow sites refuse visitors as usual.
+	if p.pagesFirst() {
+		if balance(); !balances(balancing) || p.awaitPool(firstChecks, 1) {
+			release()
+			_ = wait.Sleep(p.Ctx, headStart)
+			p.mail.begin()
+			_ = wait.Sleep(p.mail.pending, mailHeadStart)
+		}
+	}
 	p.mail.begin()
 	if balance(); balances(balancing) && p.awaitPool(firstChecks, len(balancing.Policies)) { // before the daemon takes up the processors
 		release()
@@ -106,13 +120,16 @@ func (p *promotion) beginServing(balancing *lb.Setup) error {
 	return nil
 }
 
-// startBalancer starts iwx-lb as soon as mail is being served, because a service that fails its first check takes
-// seconds to enter the pool. now starts it in any case, and waits for that.
+// startBalancer starts iwx-lb. Unless pages come first, it waits for mail, because a service that fails its first check
+// takes seconds to enter the pool. now starts it in any case, and waits for that.
 func (p *promotion) startBalancer(balancing *lb.Setup) (now func()) {
 	if len(balancing.Policies) == 0 {
 		return func() {}
 	}
 	due, hurry := context.WithCancel(p.mail.pending)
+	if p.pagesFirst() {
+		hurry()
+	}
 	started := p.inBackground(func(ctx context.Context) error {
 		<-due.Done()
 		return systemd.Do(ctx, "start", local.BalanceUnit)

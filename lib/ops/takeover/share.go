@@ -68,8 +68,10 @@ func (p *promotion) takeShares() error {
 	if p.Sandboxed() || mounts == nil {
 		return nil
 	}
-	if mounted, _ := systemd.IsActive(p.Ctx, mounts...); mounted {
-		return nil
+	if !p.reloadLater {
+		if mounted, _ := systemd.IsActive(p.Ctx, mounts...); mounted {
+			return nil
+		}
 	}
 	// A request to Apache may have started the node's unit of that name again, which would wait for the old manager.
 	if err = p.enableWithManager(mounts); err == nil {
@@ -100,6 +102,9 @@ func (p *promotion) enableWithManager(mounts []string) error {
 			return err
 		}
 	}
+	if p.reloadLater {
+		return systemd.Do(p.Ctx, "enable --no-reload", append(units, mounts...)...)
+	}
 	return systemd.Do(p.Ctx, "enable", append(units, mounts...)...)
 }
 
@@ -118,6 +123,12 @@ func (p *promotion) unmountShares(ctx context.Context) error {
 	if p.IsManager() {      // their server is gone, which would take seconds to find out
 		mounter.Health = func(_ context.Context, m storage.Mount) converge.MountHealth {
 			return converge.MountHealth{Path: m.Path, State: converge.MountHung}
+		}
+		if len(p.Config.Storage.Paths()) == 1 { // The reload for a second share would unload the first one's unit.
+			mounter.Successor = func(share string) string {
+				p.reloadLater = true
+				return mirrorUnit(standby.Files(p.Config.Standby.Directory, share), share)
+			}
 		}
 	}
 	for _, item := range saved.Begun {
@@ -198,7 +209,8 @@ func CheckMounted(ctx context.Context, s *local.Server) error {
 		shares = append(shares, mailserver.Mailboxes)
 	}
 	for _, share := range shares {
-		if text, _ := atomicfile.ReadText(filepath.Join(storage.UnitDir, storage.UnitName(share, "mount"))); !strings.Contains(text, "\nOptions=bind\n") {
+		text, _ := atomicfile.ReadText(filepath.Join(storage.UnitDir, storage.UnitName(share, "mount")))
+		if !strings.Contains(text, "\nOptions=bind\n") || strings.Contains(text, "\nForceUnmount=") {
 			return fault.Hint(fault.New(fault.Busy, "the promotion of this server has not mounted %s yet", share), "iwx-standby promote")
 		}
 	}
