@@ -173,7 +173,7 @@ func (r *Replica) LogEnd() failover.LogEnd {
 		r.logVersion, r.logEnd = version, readLogEnd(last, info)
 	}
 	end := r.logEnd
-	if seen, err := os.Stat(r.inSync); err != nil || seen.ModTime().Add(syncLapse).Before(info.ModTime()) {
+	if seen, err := os.Stat(r.inSync); err != nil || wait.FileOlder(seen.ModTime(), info.ModTime().Add(-syncLapse)) {
 		end.Confirmed = ""
 	}
 	return end
