@@ -3,13 +3,10 @@ package standby
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -23,23 +20,13 @@ import (
 
 // ReadState returns the state of the mirror in a directory, the zero State if there is none.
 func ReadState(directory string) (s State, err error) {
-	text, err := os.ReadFile(filepath.Join(directory, stateName))
-	if errors.Is(err, fs.ErrNotExist) {
-		return s, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &s)
-	}
+	err = atomicfile.ReadJSON(filepath.Join(directory, stateName), &s)
 	return s, err
 }
 
 // Write saves the state of the mirror in a directory.
 func (s State) Write(directory string) error {
-	text, err := json.Marshal(s)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(filepath.Join(directory, stateName), text, 0o600)
+	return atomicfile.WriteJSON(filepath.Join(directory, stateName), s)
 }
 
 // Forget forgets the state of the mirror in a directory, and keeps its files.

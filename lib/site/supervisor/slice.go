@@ -16,8 +16,10 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/site/unit"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
@@ -72,9 +74,7 @@ func (u *userSlices) limit(ctx context.Context, uid uint32, want site.Limits) er
 	defer u.mu.Unlock()
 	record := filepath.Join(u.dir, fmt.Sprint(uid))
 	var have site.Limits
-	if text, err := os.ReadFile(record); err == nil {
-		_ = json.Unmarshal(text, &have) // a damaged record has them set again
-	}
+	_ = atomicfile.ReadJSON(record, &have) // a damaged record has them set again
 	if have == want {
 		return nil
 	}
@@ -98,12 +98,7 @@ var strayGroup = input.Pattern(`^/system\.slice/(.*/)?(crond?|atd|sshd?|iwx-(sit
 
 // adopt moves those of the processes of a site's user into its slice that such a daemon has started.
 func (u *userSlices) adopt(ctx context.Context, site *unit.Site, pids ...int) error {
-	var strays []int
-	for _, pid := range pids {
-		if strayGroup().MatchString(groupOf(pid)) {
-			strays = append(strays, pid)
-		}
-	}
+	strays := lists.Filter(pids, func(pid int) bool { return strayGroup().MatchString(groupOf(pid)) })
 	if strays == nil {
 		return nil
 	}
