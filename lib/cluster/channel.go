@@ -4,6 +4,8 @@ import (
 	"context"
 	"net/netip"
 	"os"
+
+	"iwx/lib/site/weblog"
 )
 
 // ChannelRequest opens a node's channel; see package channel. The answer is the connection.
@@ -33,3 +35,9 @@ func (m *Manager) OpenChannel(ctx context.Context, id string, remote netip.Addr,
 
 // Epoch returns the manager's present epoch.
 func (m *Manager) Epoch() uint64 { return m.view.Load().epoch }
+
+// LogPage has the lines, or why there are none.
+type LogPage struct {
+	*weblog.Page
+	Error string `json:"error,omitempty"`
+}

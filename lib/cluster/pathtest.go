@@ -1,14 +1,10 @@
 package cluster
 
 import (
-	"fmt"
 	"net/netip"
-	"strconv"
-	"strings"
 	"time"
 
 	"iwx/lib/lb/health"
-	"iwx/lib/sys/lists"
 )
 
 // PathTest orders a node to test the network between it and its manager. The node sends packets
@@ -35,43 +31,4 @@ type PathTestReport struct {
 	Gateways []netip.Addr                      `json:"gateways,omitempty"` // of its default routes
 	Filtered []uint16                          `json:"filtered,omitempty"` // ports that its ufw closes to visitors
 	Strict   string                            `json:"strict,omitempty"`   // the interface whose rp_filter drops visitors
-}
-
-// String returns the path test as an order.
-func (t *PathTest) String() string {
-	words := []string{strconv.FormatInt(t.Until.UnixMilli(), 10), t.Nonce}
-	for _, p := range t.Paths {
-		words = append(words, p.VIP.String()+"="+p.Manager.String())
-	}
-	return strings.Join(append(words, lists.Map(t.Ports, netip.AddrPort.String)...), " ")
-}
-
-// ParsePathTest parses the result of PathTest.String: "UNTIL NONCE VIP=MANAGER... ADDRESS:PORT...", with UNTIL in unix
-// milliseconds.
-func ParsePathTest(text string) (*PathTest, error) {
-	words := strings.Fields(text)
-	if len(words) < 2 {
-		return nil, fmt.Errorf("trial %.80q: expected a timestamp and a nonce", text)
-	}
-	until, err := strconv.ParseInt(words[0], 10, 64)
-	if err != nil {
-		return nil, fmt.Errorf("trial %.80q: %w", text, err)
-	}
-	t := &PathTest{Until: TimeFromMillis(until), Nonce: words[1]}
-	for _, word := range words[2:] {
-		if at, err := netip.ParseAddrPort(word); err == nil {
-			t.Ports = append(t.Ports, at)
-			continue
-		}
-		vip, manager, _ := strings.Cut(word, "=")
-		var p TestedPath
-		if p.VIP, err = netip.ParseAddr(vip); err == nil {
-			p.Manager, err = netip.ParseAddr(manager)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("trial %.80q: %w", text, err)
-		}
-		t.Paths = append(t.Paths, p)
-	}
-	return t, nil
 }

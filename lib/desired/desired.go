@@ -470,25 +470,6 @@ func (c *Cluster) Mirrored() (paths []string) {
 	return paths
 }
 
-// knows reports whether a node's version of iwx knows an item. A node fails at an item with a field that its
-// version lacks, so decide here, for each new field, which nodes get the item. SharesKey identifies the
-// first release, which has no default host.
-func knows(n *cluster.Registration, item converge.Item) bool {
-	if item.Kind == firewall.Kind && item.Name == firewall.BansItem || item.Kind == realip.Kind && (item.Name == realip.Bans || item.Name == realip.Trusted) {
-		return n.SelfTests // The same version has brought both.
-	}
-	if item.Kind == firewall.Kind {
-		return n.Network != nil
-	}
-	if item.Kind == mailserver.Kind {
-		return n.Mail
-	}
-	if item.Kind == sftp.PasswordKind || item.Kind == realip.Kind && item.Name == lb.ManageSieve().Name {
-		return n.MailRelay
-	}
-	return !n.SharesKey || item.Kind != realip.Kind || item.Name != realip.DefaultHost
-}
-
 // Manager returns the manager's own profile.
 func (c *Cluster) Manager() (converge.Document, error) {
 	var profile items

@@ -31,12 +31,6 @@ type LogReport struct {
 	Sealed []byte `json:"sealed"` // a LogPage, for LogRequest.Key
 }
 
-// LogPage has the lines, or why there are none.
-type LogPage struct {
-	*weblog.Page
-	Error string `json:"error,omitempty"`
-}
-
 // The limits of the reports in one status.
 const (
 	MaxLogs   = 2         // requests at a time
