@@ -226,21 +226,7 @@ func (b *bounds) status(s *Status) {
 			}
 		}
 	}
-	if t := s.PathTest; t != nil {
-		b.names("nonce", t.Nonce)
-		b.length("addresses in a path test", max(len(t.Came), len(t.Ports), len(t.Gateways), len(t.Filtered)), maxItems)
-		for _, outcome := range t.Ports {
-			b.names("outcome of a path test", string(outcome))
-		}
-		b.texts(&t.Error)
-	}
-	b.length("reports of logs", len(s.Logs), MaxLogs)
-	sealed := 0
-	for i := range s.Logs {
-		b.names("report of logs", s.Logs[i].ID)
-		sealed += len(s.Logs[i].Sealed)
-	}
-	b.length("bytes of logs", sealed, maxSealed)
+	b.answersOfV01(s)
 	if m := s.Mirror; m != nil {
 		b.times("the mirror", m.LastFullCopy, m.Since)
 		b.sizes("interval of the mirror", m.Interval)

@@ -16,6 +16,10 @@ type ChannelRequest struct {
 // OutputService is the service in a channel that answers a queue.OpID with an attempt.SoFar.
 const OutputService = "output"
 
+// SiteCheckService is the service that makes a node check its sites. The question is the number of the request, and
+// repeating it is safe. The result arrives in Status.Sites, so that the status pages and alerts have it too.
+const SiteCheckService = "site-check"
+
 // OpenChannel returns the result of m.Channel for the node's incumbent daemon. The request needs no proof, since the node
 // proves who it is inside the channel.
 func (m *Manager) OpenChannel(ctx context.Context, id string, remote netip.Addr, req *ChannelRequest) (*os.File, error) {

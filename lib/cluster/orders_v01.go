@@ -85,3 +85,38 @@ func (r *LogReport) Open(public, private *[32]byte) (page LogPage, err error) {
 	}
 	return page, json.Unmarshal(text, &page)
 }
+
+// trimForV01 leaves out the orders that the node's version does not follow, and those that have expired.
+func (o *Orders) trimForV01(req *PollRequest, now time.Time) {
+	if !req.SiteChecks {
+		o.SiteCheck = 0
+	}
+	if !req.Stops {
+		o.StopSeq, o.StopBy = 0, ""
+	}
+	if !req.Rekeys {
+		o.Rekey = ""
+	}
+	if t, err := ParsePathTest(o.PathTest); err != nil || !req.PathTests || wait.Left(t.Until, OrderLasts, now) == 0 {
+		o.PathTest = ""
+	}
+	logs := OpenLogRequests(o.Logs, now)
+	if !req.Logs {
+		logs = nil
+	}
+	o.Logs = FormatLogRequests(logs)
+}
+
+// answersOfV01 checks the answers that a node without a channel sends in its status.
+func (b *bounds) answersOfV01(s *Status) {
+	if s.PathTest != nil {
+		b.pathTest(s.PathTest)
+	}
+	b.length("reports of logs", len(s.Logs), MaxLogs)
+	sealed := 0
+	for i := range s.Logs {
+		b.names("report of logs", s.Logs[i].ID)
+		sealed += len(s.Logs[i].Sealed)
+	}
+	b.length("bytes of logs", sealed, maxSealed)
+}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"iwx/lib/queue"
-	"iwx/lib/sys/wait"
 )
 
 // presence is the state of a node's connection, kept in memory.
@@ -268,25 +267,7 @@ func (m *Manager) answer(ctx context.Context, v *view, id string, req *PollReque
 		a.Profile = rev
 	}
 	a.Orders.WaitAt = v.waitAt[id]
-
-	// Leave out the orders that the node's version does not follow, and those whose time is over.
-	if !req.SiteChecks {
-		a.Orders.SiteCheck = 0
-	}
-	if !req.Stops {
-		a.Orders.StopSeq, a.Orders.StopBy = 0, ""
-	}
-	if !req.Rekeys {
-		a.Orders.Rekey = ""
-	}
-	if t, err := ParsePathTest(a.Orders.PathTest); err != nil || !req.PathTests || wait.Left(t.Until, OrderLasts, m.Now()) == 0 {
-		a.Orders.PathTest = ""
-	}
-	logs := OpenLogRequests(a.Orders.Logs, m.Now())
-	if !req.Logs {
-		logs = nil
-	}
-	a.Orders.Logs = FormatLogRequests(logs)
+	a.Orders.trimForV01(req, m.Now())
 	if n.Membership == Leaving {
 		a.Profile = nil // it removes what it has applied
 		a.Orders.Trouble = TroubleLeaving

@@ -33,7 +33,7 @@ import (
 
 // Inspector checks whether the sites on a server are as they were set up. It changes nothing.
 //
-// iwx-site check asks each node for a report with the answer to its poll (cluster.Orders.SiteCheck),
+// iwx-site check asks each node for a report over its channel (cluster.SiteCheckService),
 // and gets it with the node's next status. site.Digest compares it with the sites that the node
 // should have, once the node has replayed the last entry about sites.
 type Inspector struct {

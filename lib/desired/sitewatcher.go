@@ -32,7 +32,8 @@ type SiteWatcher struct {
 
 	inspector *Inspector
 	wake      wait.Signal
-	asked     atomic.Uint64 // the last request, cluster.Orders.SiteCheck
+	asked     atomic.Uint64 // the number of the last request
+	orderV01  atomic.Uint64
 	report    atomic.Pointer[site.Report]
 	cache     atomic.Value // site.CacheCounts
 	stumbled  bool         // only the last check has failed, as it may while the server boots; the next one precedes an alert
@@ -46,11 +47,16 @@ func (w *SiteWatcher) Init() *SiteWatcher {
 	return w
 }
 
-// Handle handles the manager's order to check the sites. It does not wait for the check.
-func (w *SiteWatcher) Handle(orders cluster.Orders) {
-	if w.asked.Swap(orders.SiteCheck) != orders.SiteCheck {
-		w.wake.Set()
+// Request starts a check unless this request or a later one has arrived before, and reports whether it has. It implements
+// cluster.SiteCheckService.
+func (w *SiteWatcher) Request(_ context.Context, number uint64) bool {
+	for last := w.asked.Load(); last < number; last = w.asked.Load() {
+		if w.asked.CompareAndSwap(last, number) {
+			w.wake.Set()
+			return true
+		}
 	}
+	return false
 }
 
 // Extend adds the report to the node's status. An empty report, before the first check, shows that

@@ -101,10 +101,10 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		duty("readiness", (&balancer.Readiness{Server: s, Log: log, Keeper: n.keeper, Mounts: n.mounts.Health, HasBaseline: n.hasBaseline}).Run),
 		duty("wake", n.wake),
 		duty("tell", n.showStatus),
-		duty("path tests", n.pathTests.Run),
+		duty("path tests", n.pathTests.Run), // for a manager of version 0.1
 		duty("jobs", n.jobs.Run),
 		duty("channel", n.serveChannel),
-		duty("logs", n.logs.Run),
+		duty("logs", n.logs.Run), // for a manager of version 0.1
 		duty("mail guard", (&mailnode.Guard{Server: s, Log: log, Creds: n.certificate.Creds}).Run),
 		duty("mail limits", n.mailLoad.Run),
 		duty("traffic", func(ctx context.Context) error {

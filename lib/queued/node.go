@@ -52,8 +52,8 @@ type nodeDaemon struct {
 	pulse     *pulse.Watcher
 	sites     *desired.SiteWatcher
 	departure *setup.Departure
-	pathTests *pathtest.Participant
-	logs      *logs.Responder
+	pathTests *pathtest.Responder // for a manager of version 0.1
+	logs      *logs.Responder     // likewise
 	jobs      *upkeep.CronJobs
 	link      *channel.Link
 	traffic   *logs.TrafficCounter
@@ -117,7 +117,7 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 		Manager: n.client, Replayer: n.replayer, Profile: d.keeper, Mounts: n.mounts, Facts: n.facts, Instance: instance, Log: d.log,
 	}
 	n.sites = (&desired.SiteWatcher{Server: s, Log: log, Replayer: n.replayer, Mounts: n.mounts.Health}).Init()
-	n.pathTests = &pathtest.Participant{Sandboxed: s.Sandboxed(), Log: log, Changed: changed, Wake: wait.NewSignal()}
+	n.pathTests = &pathtest.Responder{Participant: pathtest.Participant{Sandboxed: s.Sandboxed(), Log: log}, Changed: changed, Wake: wait.NewSignal()}
 	n.logs = &logs.Responder{Server: s, Log: log, Changed: changed, Wake: wait.NewSignal()}
 	n.traffic = &logs.TrafficCounter{Server: s, To: func() uint64 { return n.replayer.Status().Epoch }, Send: func(ctx context.Context, req *cluster.TrafficRequest) error {
 		req.Instance = instance

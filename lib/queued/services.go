@@ -11,6 +11,7 @@ import (
 	"iwx/lib/cluster/replay"
 	"iwx/lib/converge/storage"
 	"iwx/lib/nodestatus/logs"
+	"iwx/lib/ops/balancer/pathtest"
 	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/ops/sites/purge"
 	"iwx/lib/queue"
@@ -107,5 +108,7 @@ func (m *managerDaemon) serveChannels(ctx context.Context) error {
 func (n *nodeDaemon) serveChannel(ctx context.Context) error {
 	services, end := n.services()
 	defer end()
+	services[cluster.SiteCheckService] = channel.Answering(n.sites.Request)
+	services[pathtest.Service] = channel.Answering(pathtest.Participant{Sandboxed: n.Sandboxed(), Log: n.log}.Test)
 	return n.link.Run(ctx, services)
 }

@@ -14,7 +14,7 @@ import (
 // Report compares the sites on a server with their desired state. Every report of a node
 // contains it, so that its size is limited.
 type Report struct {
-	Seen   uint64  `json:"seen,omitempty"`   // the last request that it answers, cluster.Orders.SiteCheck
+	Seen   uint64  `json:"seen,omitempty"`   // the last request that it answers; see cluster.SiteCheckService
 	Done   uint64  `json:"done,omitempty"`   // the node had settled every entry of the queue up to this one
 	Sites  int     `json:"sites,omitempty"`  // number of sites on the server
 	Digest string  `json:"digest,omitempty"` // Digest of their desired state

@@ -6,25 +6,45 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/channel"
 	"iwx/lib/local"
+	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
 )
 
 // Reports asks the nodes with these ids to check their sites, and waits for their reports. It returns the
 // nodes and the number of the request; a timeout is no error, and Reporting tells which nodes have not
 // answered. It calls meanwhile once, while the nodes work.
 func Reports(c context.Context, server *local.Server, ids []string, timeout time.Duration, meanwhile func()) (nodes []cluster.Node, number uint64, err error) {
-	if number, err = server.Store.AskSiteCheck(c, ids, server.Now()); err != nil {
-		return nil, 0, err
-	}
-	server.Poke()
-	ctx, cancel := context.WithTimeout(c, timeout)
-	defer cancel()
-	meanwhile()
 	read := func() (err error) {
 		nodes, err = server.Store.Statuses(c)
 		nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool { return !slices.Contains(ids, n.ID) })
 		return err
 	}
+	if err := read(); err != nil {
+		return nil, 0, err
+	}
+	number = uint64(server.Now().UnixMilli())
+	for i := range nodes {
+		if last := nodes[i].Status.Sites; last != nil { // The clock may have been set back.
+			number = max(number, last.Seen+1)
+		}
+	}
+	if number, err = orderChecksV01(c, server, nodes, number); err != nil {
+		return nil, 0, err
+	}
+	ctx, cancel := context.WithTimeout(c, timeout)
+	defer cancel()
+	for _, n := range nodes {
+		request := number
+		go panics.Catch(func() error { // Keep asking, since a node forgets the request if its daemon restarts.
+			return wait.Until(ctx, wait.Every(time.Second), func() (bool, error) {
+				_ = channel.Ask(ctx, server.Run, &n, cluster.SiteCheckService, request, new(bool))
+				return false, nil
+			})
+		})
+	}
+	meanwhile()
 	daemonOff := len(ids) > 0 && server.WarnIfDown("the nodes cannot be queried")
 	err = server.Store.Follow(ctx, func() (bool, error) {
 		err := read()

@@ -5,17 +5,11 @@ package logs
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
-
-	"golang.org/x/crypto/nacl/box"
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/channel"
-	"iwx/lib/cluster/pki"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/site/weblog"
@@ -61,26 +55,23 @@ type Reader struct {
 	Failed func(error) error // gets the error of nodes whose logs cannot be read, and returns nil if the others suffice
 
 	*local.Server
-	ctx             context.Context
-	run             string // begins the ids of its requests
-	first           weblog.Request
-	public, private *[32]byte // with which the nodes encrypt lines
-	sources         []*source
-	follow          bool
-	requests        int // number of requests so far
+	ctx     context.Context
+	first   weblog.Request
+	sources []*source
+	follow  bool
+	readerV01
 }
 
 // source is a server whose logs are read.
 type source struct {
 	name, id    string // id is "" for this server
 	after       string // weblog.Page.Next of its last page
-	asked       string // id of the open request, "" for none
-	until       time.Time
-	complete    bool // all lines until the start have come
+	complete    bool   // all lines until the start have come
 	unreachable bool
 	reply       chan *cluster.LogPage // of the open call, nil if there is none; it yields nil if the node cannot be reached
 	user        *weblog.UserLog       // it is this log, not a server
 	failed      bool                  // it cannot read its log
+	sourceV01
 }
 
 // isLocal reports whether the source is this server, whose logs are read without a request.
@@ -93,25 +84,17 @@ func Open(ctx context.Context, server *local.Server, request weblog.Request) (*R
 	if err != nil {
 		return nil, err
 	}
-	r := &Reader{ctx: ctx, Server: server, run: pki.NewID(), first: request, Failed: func(err error) error { return err }}
+	r := &Reader{ctx: ctx, Server: server, first: request, Failed: func(err error) error { return err }}
 	r.sources = []*source{{name: server.Identity.Name}}
 	for i := range nodes {
 		r.sources = append(r.sources, &source{name: nodes[i].Name, id: nodes[i].ID})
 	}
-	r.public, r.private, err = box.GenerateKey(rand.Reader)
-	return r, err
+	return r, r.openV01()
 }
 
 // Add adds a log to which all servers write. Its lines have this name in place of a server's.
 func (r *Reader) Add(name string, l weblog.UserLog) {
 	r.sources = append(r.sources, &source{name: name, user: &l})
-}
-
-// Close takes back the requests.
-func (r *Reader) Close() {
-	if r.requests > 0 {
-		_ = r.Store.AskLogs(context.WithoutCancel(r.ctx), r.run, nil, r.Now()) // they end by themselves too
-	}
 }
 
 // Servers returns the names of all servers.
@@ -167,7 +150,6 @@ func (r *Reader) exchange() (lines []Line, err error) {
 	if err != nil {
 		return nil, err
 	}
-	requests := map[string]cluster.LogRequest{}
 	for _, s := range r.sources {
 		if s.failed || s.isLocal() && s.complete && !r.follow {
 			continue
@@ -202,37 +184,11 @@ func (r *Reader) exchange() (lines []Line, err error) {
 		}
 		if n := lists.Find(nodes, func(n cluster.Node) bool { return n.ID == s.id }); n != nil && n.Status.Channel {
 			s.reply, s.asked = r.call(n, request), ""
-			continue
+		} else {
+			r.askV01(s, request)
 		}
-
-		// Ask a node without a channel through the state. Repeat an open request at half of its life, before the
-		// manager withdraws it.
-		now := r.Now()
-		if s.asked != "" && s.until.Sub(now) > cluster.OrderLasts/2 {
-			continue
-		}
-		if request.Errors && request.Lines > 0 { // Such a node does not filter its lines.
-			request.Lines = weblog.MaxLines
-		}
-		r.requests++
-		s.asked, s.until = fmt.Sprint(r.run, ".", r.requests), now.Add(cluster.OrderLasts)
-		requests[s.id] = cluster.LogRequest{Request: request, ID: s.asked, Until: s.until.UnixMilli(), Follow: s.complete, Key: r.public}
 	}
-	if len(requests) == 0 {
-		return lines, nil
-	}
-	defer r.Poke()
-	err = r.Store.AskLogs(r.ctx, r.run, requests, r.Now())
-	if fault.CodeOf(err) == fault.Busy {
-		var names []string
-		for _, s := range r.sources {
-			if _, asked := requests[s.id]; asked {
-				s.failed, names = true, append(names, s.name)
-			}
-		}
-		err = r.Failed(fault.New(fault.Busy, "logs of %s: %w", strings.Join(names, ", "), err))
-	}
-	return lines, err
+	return lines, r.sendV01()
 }
 
 // call asks a node for a page in the background; see source.reply.
@@ -257,12 +213,8 @@ func (r *Reader) answer(s *source, nodes []cluster.Node) (_ *weblog.Page, err er
 		s.reply, s.unreachable = nil, page == nil
 	default:
 	}
-	if n := lists.Find(nodes, func(n cluster.Node) bool { return n.ID == s.id }); n != nil && !n.Status.Channel {
-		s.unreachable = n.QueueState() == cluster.StateUnreachable
-		if report := lists.Find(n.Status.Logs, func(l cluster.LogReport) bool { return l.ID == s.asked }); report != nil {
-			page = &cluster.LogPage{}
-			*page, err = report.Open(r.public, r.private)
-		}
+	if n := lists.Find(nodes, func(n cluster.Node) bool { return n.ID == s.id }); n != nil && !n.Status.Channel && page == nil {
+		page, err = r.answerV01(s, n)
 	}
 	if page == nil {
 		return nil, nil

@@ -8,9 +8,11 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/channel"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/desired"
@@ -22,6 +24,7 @@ import (
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
 )
 
 const (
@@ -150,33 +153,47 @@ func TestPaths(ctx context.Context, s *local.Server) (results []PathResult, err 
 // sources of their packets by nonce, and their reports by node id.
 func exchange(ctx context.Context, s *local.Server, here []host.Address, orders map[string]*cluster.PathTest, peers []pathtest.Peer) (
 	replies map[string][]netip.Addr, reports map[string]*cluster.PathTestReport, err error) {
-	texts, reports := map[string]string{}, map[string]*cluster.PathTestReport{}
-	for id, order := range orders {
-		texts[id] = order.String()
-	}
-	defer s.Store.AskPathTest(context.WithoutCancel(ctx), nil) // if this fails, the orders expire
-	if err := s.Store.AskPathTest(ctx, texts); err != nil {
+	nodes, err := s.Store.Statuses(ctx)
+	if err != nil {
 		return nil, nil, err
 	}
-	s.Poke()
 	ctx, done := context.WithTimeout(ctx, pathTestLimit)
 	sent := make(chan error, 1)
 	go func() {
 		sent <- panics.Catch(func() (err error) { replies, err = pathtest.Ask(ctx, here, peers); return err })
 	}()
-	_ = s.Store.Follow(ctx, func() (bool, error) { // a report that is missing in the end is unknown, whatever the reason
-		nodes, err := s.Store.Statuses(ctx)
-		complete := err == nil
-		for _, n := range nodes {
-			if order, report := orders[n.ID], n.Status.PathTest; order != nil && report != nil && report.Nonce == order.Nonce {
-				reports[n.ID] = report
-			} else if order != nil && n.SilentSince.IsZero() {
-				complete = false
-			}
-		}
-		return complete, nil
-	})
+	reports, err = collectReports(ctx, s, nodes, orders)
 	done()
-	err = <-sent
+	err = errors.Join(err, <-sent)
 	return replies, reports, err
+}
+
+// collectReports asks all reachable nodes at once to run their tests. It tries again until ctx ends, since a daemon may be
+// restarting. A node without a valid report is left out.
+func collectReports(ctx context.Context, s *local.Server, nodes []cluster.Node, orders map[string]*cluster.PathTest) (map[string]*cluster.PathTestReport, error) {
+	answers := make([]*cluster.PathTestReport, len(nodes))
+	var calls sync.WaitGroup
+	for i, n := range nodes {
+		if orders[n.ID] == nil || !n.Status.Channel || !n.SilentSince.IsZero() {
+			continue
+		}
+		calls.Go(func() {
+			_ = wait.Until(ctx, wait.Every(250*time.Millisecond), func() (bool, error) {
+				var report cluster.PathTestReport
+				err := panics.Catch(func() error { return channel.Ask(ctx, s.Run, &n, pathtest.Service, orders[n.ID], &report) })
+				if err == nil && report.Check() == nil {
+					answers[i] = &report
+				}
+				return err == nil, nil
+			})
+		})
+	}
+	reports, err := orderTestsV01(ctx, s, nodes, orders)
+	calls.Wait()
+	for i, report := range answers {
+		if report != nil {
+			reports[nodes[i].ID] = report
+		}
+	}
+	return reports, err
 }
