@@ -35,7 +35,8 @@ func (s *Shares) Watch(ctx context.Context) error {
 		pause = time.Second
 		s.mu.Lock()
 		for share, j := range s.open {
-			if c := s.Cluster(); c.Standby.Node == "" || !c.Config.Standby.Continuous || !slices.Contains(c.Mirrored(), share) {
+			c := s.Cluster()
+			if c != nil && (c.Standby.Node == "" || !c.Config.Standby.Continuous || !slices.Contains(c.Mirrored(), share)) {
 				j.Close()
 				delete(s.open, share)
 				continue
