@@ -37,7 +37,9 @@ func (r *Reloader) Run(ctx context.Context) error {
 	failed := map[string]bool{}
 	tries := wait.Backoff{First: time.Second, Max: 20 * time.Second}
 	ended := r.Limiter().EndOfTurn(ctx)
+	r.Turns.mu.Lock()
 	r.Turns.ended = &ended // an earlier daemon may have been killed during its turn
+	r.Turns.mu.Unlock()
 	for {
 		took := wait.Stopwatch()
 		if ended := r.Turns.unreported(); ended != nil {
