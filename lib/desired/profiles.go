@@ -11,7 +11,7 @@ import (
 	"iwx/lib/local"
 )
 
-// Profiles builds the profiles of all servers in the manager's daemon, and remembers what it has built them from.
+// Profiles builds the profiles of all servers in the manager's daemon, and remembers the data they were built from.
 type Profiles struct {
 	Lifetime context.Context // of the daemon
 	Server   *local.Server
@@ -40,7 +40,7 @@ func (p *Profiles) OfNodes(id *cluster.Identity, members []cluster.Registration)
 	return c.Documents()
 }
 
-// Last returns what the last profiles were built from, or nil if reading that has failed.
+// Last returns the data behind the latest profiles, or nil if it could not be read.
 func (p *Profiles) Last() *Cluster { return p.last.Load() }
 
 // LastOrLoad is like Last, but tries again after a failure.

@@ -16,7 +16,7 @@ type BanExpiry struct {
 	Switching func() bool
 }
 
-// Lift removes the expired bans, unless the state takes no changes at the moment.
+// Lift removes the expired bans, unless the state is currently closed to changes.
 func (b *BanExpiry) Lift(ctx context.Context) error {
 	now := b.Server.Now()
 	expired := func(b state.Ban) bool { return !b.Until.IsZero() && !b.Until.After(now) }

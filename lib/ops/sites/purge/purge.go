@@ -33,7 +33,7 @@ import (
 // Service is the name of Relay.Serve in the channel.
 const Service = "purges"
 
-// Relay takes the purges of this server's sites, and exchanges them with the other servers.
+// Relay receives purge requests from this server's sites, and exchanges them with the other servers.
 type Relay struct {
 	Server *local.Server
 	Log    *slog.Logger

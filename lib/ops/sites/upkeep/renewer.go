@@ -19,7 +19,7 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// Renewer runs iwx-site renew on the manager whenever that has work to do.
+// Renewer runs iwx-site renew on the manager whenever there is work for it.
 type Renewer struct {
 	Server  *local.Server
 	Log     *slog.Logger

@@ -15,7 +15,7 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// UnitWatcher keeps the PHP of sites available where nothing else does.
+// UnitWatcher keeps the sites' PHP running in the cases that systemd does not cover.
 type UnitWatcher struct {
 	Server *local.Server
 	Log    *slog.Logger

@@ -106,7 +106,7 @@ func (l *Lookout) bootAlerts() *status.Alerter {
 	return a
 }
 
-// Announcer tells the standby and the witness about the manager's reboots, so that they do not take one for a loss.
+// Announcer tells the standby and the witness about the manager's reboots, so that they do not start a failover.
 type Announcer struct {
 	Sandboxed bool
 	Log       *slog.Logger

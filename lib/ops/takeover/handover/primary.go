@@ -77,7 +77,7 @@ func (p *Primary) yielding() bool {
 	return p.Role.CheckServing() != nil || p.Rules.Health.Load().Sealed
 }
 
-// KeepWritable keeps MariaDB running and writable, also if it was still catching up when this server took over.
+// KeepWritable keeps MariaDB running and writable, even if it was still catching up when this server took over.
 func (p *Primary) KeepWritable(ctx context.Context) error {
 	db, promoted, last := database.ReplicaOf(p.Server), false, ""
 	pause := func(error) time.Duration {

@@ -38,7 +38,7 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// Role is this server's role as the manager. It hands that over in a switchover, or gives it up after a failover.
+// Role is this server's role as the manager. It is handed over in a switchover, or given up after a failover.
 type Role struct {
 	Lifetime      context.Context // of the daemon; a switchover outlives the request that starts it
 	Server        *local.Server

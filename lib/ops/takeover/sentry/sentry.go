@@ -41,7 +41,7 @@ const (
 	testAgain   = time.Minute // after a failed test of the fence
 )
 
-// Sentry runs on every node, and reports whether that could run corosync. On the witness and the standby it also watches
+// Sentry runs on every node, and reports whether it can run corosync. On the witness and the standby it also watches
 // the manager, and on the standby it decides.
 type Sentry struct {
 	Server  *local.Server
