@@ -23,7 +23,7 @@ export GOFLAGS ?= -trimpath -buildvcs=false
 # All times in the packages: the same commit gives the same bytes.
 export SOURCE_DATE_EPOCH ?= $(shell test -e .git && git log -1 --format=%ct 2>/dev/null || date -r packaging/changelog +%s)
 
-.PHONY: build prepare check check-services repeat check-all vet staticcheck test test-slow race race-all histories bench bench-hostile bench-large bench-backups bench-migration bench-mail bench-lb bench-quick quick-queue quick-lb demo demo-svg lab lab-upgrade smoke lab-shell metrics install install-el packages repo dist later clean
+.PHONY: build prepare check check-services repeat check-all check-lab check-lab-bare vet staticcheck test test-slow race race-all histories bench bench-hostile bench-large bench-backups bench-migration bench-mail bench-lb bench-quick quick-queue quick-lb demo demo-svg lab lab-upgrade smoke lab-shell metrics install install-el packages repo dist later clean
 
 build:
 	$(GO) build -trimpath -buildvcs=false -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/...
@@ -61,11 +61,16 @@ vet:
 	  { echo "$$files"; echo 'error: gofmt would change these files'; exit 1; }
 	$(LESS_GC) $(GO) vet ./...
 
-# The thorough tier, to run before a task is done: also the slow tests, the race detector over
-# everything, and all scripts of the lab. On two cores it takes several hours.
-check-all: check check-services staticcheck bench-quick demo test-slow histories race-all
-	$(MAKE) lab KERNEL=testing
-	$(MAKE) lab RELEASE=bare KERNEL=testing
+# Everything, to run before a release. It takes hours, and resumes: what has passed on this commit is skipped.
+check-all:
+	@[ "$$(id -u)" = 0 ] || { echo 'error: make check-all needs root; make check does not' >&2; exit 1; }
+	@./testscripts/run/parts --resume check check-services staticcheck demo bench-quick test-slow histories race-all \
+	  check-lab check-lab-bare
+
+# The lab's parts of check-all, which resume script by script.
+check-lab-bare: RELEASE = bare
+check-lab check-lab-bare:
+	$(MAKE) lab RELEASE=$(RELEASE) KERNEL=testing LEDGER=testscripts/run/ledger
 
 # What a replica and a restored manager get back of the state, after many random histories.
 histories:
@@ -156,7 +161,7 @@ LAB = $(if $(filter testing,$(KERNEL)),kernel=$$(./testscripts/lab/kernel) && PA
 CHOSEN = $(shell ls $(SCRIPTS) | sed -n 's/\.txtar$$//p' | grep -E '$(RUN)')
 lab: packages $(if $(filter mail packages upgrade wordpress,$(CHOSEN)),later)
 	./testscripts/run/prepare lab $(RELEASE)
-	$(LAB) -scripts '$(SCRIPTS)' -release '$(RELEASE)' -run '$(RUN)'
+	$(LAB) -scripts '$(SCRIPTS)' -release '$(RELEASE)' -run '$(RUN)' $(LEDGER:%=-ledger %)
 
 # A cluster is upgraded from Debian 12 to 13. That takes half an hour with KERNEL=testing, and else
 # hours: packages are installed slowly in user mode.

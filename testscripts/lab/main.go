@@ -36,6 +36,7 @@ type options struct {
 	scripts     string
 	dist        string
 	system      string // the name of its Release
+	ledger      ledger
 	limit       time.Duration
 	scriptLimit time.Duration
 	jobs        int
@@ -63,6 +64,7 @@ func parse(args []string) (options, error) {
 	f.StringVar(&o.scripts, "scripts", "testscripts/lab", "`directory` of the scripts")
 	f.StringVar(&o.dist, "dist", "dist", "`directory` with the Debian packages under test")
 	f.StringVar(&o.system, "release", "13", "`number` of the release of Debian on the servers, bare for 13 with nothing installed, or el for Enterprise Linux")
+	f.StringVar((*string)(&o.ledger), "ledger", "", "record results with this `program`, and skip the scripts that have passed")
 	f.DurationVar(&o.limit, "limit", 6*time.Hour, "end the whole run of scripts after this `time`")
 	f.DurationVar(&o.scriptLimit, "script-limit", 2*time.Hour, "end each script after this `time`")
 	f.IntVar(&o.jobs, "jobs", 1, "run this `number` of scripts at a time, each with servers of its own")
@@ -114,6 +116,9 @@ func run(args []string) error {
 	if !o.shell {
 		if scripts, err = Scripts(o.scripts, regexp.MustCompile(o.run)); err != nil {
 			return err
+		}
+		if scripts = o.ledger.pending(ctx, scripts); len(scripts) == 0 {
+			return nil
 		}
 		limited, cancel := context.WithTimeout(ctx, o.limit)
 		defer cancel()

@@ -99,6 +99,7 @@ func (r *round) take(ctx context.Context, l *Lab) {
 		}
 		result := l.script(ctx, script)
 		r.note(l, result)
+		l.ledger.add(ctx, script, result.failed)
 		if !result.failed {
 			continue
 		}
