@@ -72,6 +72,12 @@ func Main(m *testing.M) {
 	commands["mailmodel"] = func() { mailmodel.Main(os.Args[1:]) }
 	commands["webcompare"] = func() { os.Exit(webcompare.Main(os.Args[1:], os.Stderr)) }
 	commands["cpmove"] = func() { os.Exit(cpmove.Main(os.Args[1:], os.Stderr)) }
+	commands["cheapen-restic-key"] = func() {
+		if err := cheapenResticKey(os.Getenv("RESTIC_REPOSITORY"), os.Getenv("RESTIC_PASSWORD_FILE")); err != nil {
+			fmt.Fprintln(os.Stderr, "cheapen-restic-key:", err)
+			os.Exit(1)
+		}
+	}
 	commands["visit"] = visit
 	commands["ask"] = ask
 	commands["resolve"] = resolve
@@ -90,7 +96,8 @@ type withHelpers struct{ m *testing.M }
 
 func (w withHelpers) Run() int {
 	// Site users run iwx-sited as their relay, so they must be able to reach it.
-	if err := errors.Join(testenv.Build(toolsDir(), "iwx-attempt", "iwx-job", "iwx-sited"), openUp(toolsDir())); err != nil {
+	err := errors.Join(testenv.Build(toolsDir(), "iwx-attempt", "iwx-job", "iwx-sited"), wrapRestic(), openUp(toolsDir()))
+	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
