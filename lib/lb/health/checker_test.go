@@ -479,6 +479,7 @@ func TestCheckerLogsChanges(t *testing.T) {
 
 // With real probes, a service ends, hangs, and comes back at the same port.
 func TestCheckerOverTheNetwork(t *testing.T) {
+	t.Parallel()
 	states := make(chan Verdict, 100)
 	p := Prober{Now: time.Now}
 	c := &Checker{Probe: p.Probe, Now: time.Now, Log: slog.New(slog.DiscardHandler), Changed: func(_ string, _, is Verdict) { states <- is }}

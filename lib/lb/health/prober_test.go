@@ -174,6 +174,7 @@ func TestProbeValidAnswers(t *testing.T) {
 }
 
 func TestProbeInvalidAnswers(t *testing.T) {
+	t.Parallel()
 	megabyte := strings.Repeat("x", 1<<20)
 	for _, tt := range []struct {
 		name    string

@@ -301,6 +301,7 @@ http {
 }
 
 func TestProbePostfix(t *testing.T) {
+	t.Parallel()
 	testenv.NeedRoot(t)
 	testenv.Need(t, "postfix")
 	owner, err := user.Lookup("postfix")

@@ -144,20 +144,34 @@ func (s suite) services() *report {
 	// A package that failed may not have reached all of its tests, so its failure counts here too.
 	r := &report{progress: s.out, failed: quick.failed, skipsFail: s.ci}
 
-	// Each package has a command line of its own, so a new test in one leaves the others' results in the cache.
+	// The scripts of an area run three at a time, and keep about one processor busy. The tests of other packages run one
+	// after another and mostly wait, so they get a lane of their own instead of leaving a processor idle.
+	areas, others := make(chan string, len(patterns)), make(chan string, len(patterns))
 	largestFirst := func(a, b string) int { return cmp.Or(len(patterns[b])-len(patterns[a]), strings.Compare(a, b)) }
-	var running sync.WaitGroup
-	slots := make(chan struct{}, max(2, runtime.GOMAXPROCS(0)))
 	for _, pkg := range slices.SortedFunc(maps.Keys(patterns), largestFirst) {
 		slices.Sort(patterns[pkg])
-		slots <- struct{}{}
-		running.Go(func() {
-			defer func() { <-slots }()
+		if strings.Contains(pkg, "/testscripts/tools/") {
+			areas <- pkg
+		} else {
+			others <- pkg
+		}
+	}
+	close(areas)
+	close(others)
+
+	// Each package has a command line of its own, so a new test in one leaves the others' results in the cache.
+	work := func(packages <-chan string) {
+		for pkg := range packages {
 			run := strings.Join(patterns[pkg], "|")
 			s.goTest(r, []string{"-parallel", "3", "-timeout", "60m", "-skip", s.skip, "-run", run, pkg})
-		})
+		}
 	}
-	running.Wait()
+	var lanes sync.WaitGroup
+	lanes.Go(func() { work(others) })
+	for range max(2, runtime.GOMAXPROCS(0)) {
+		lanes.Go(func() { work(areas); work(others) })
+	}
+	lanes.Wait()
 	return r
 }
 
