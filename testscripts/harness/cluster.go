@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -121,6 +122,21 @@ func unrecorded(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	_, err = file.Exec(`DELETE FROM data_key`)
 	ts.Check(errors.Join(err, file.Close()))
+}
+
+// stored is the command "stored ROOT FILE". It writes a state.SiteChange in JSON to the state, without applying it to
+// the server. That gives the quick tier sites and mail addresses, which the tools can only create as root.
+func stored(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 2 {
+		ts.Fatalf("usage: stored ROOT FILE")
+	}
+	var change state.SiteChange
+	ts.Check(json.Unmarshal([]byte(ts.ReadFile(args[1])), &change))
+	store, err := state.Open(context.Background(), host.At(args[0]).State)
+	ts.Check(err)
+	defer store.Close()
+	_, err = store.ChangeSites(context.Background(), &change)
+	ts.Check(err)
 }
 
 // readdress changes the address of the server below a root, whose daemon does

@@ -26,6 +26,7 @@
 //	                     again; [!commit:COMMIT] is true in a clone that lacks the commit
 //	readdress ROOT IP    change the address of the server there, whose daemon must not run
 //	age ROOT             leave the certificate there only a day; the daemon must not run either
+//	stored ROOT FILE     put sites and mail addresses into the state alone, likewise; see cluster.go
 //	balance ROOT         start iwx-lb daemon there, and wait until it runs; for the commands
 //	                     end and signal, its name is ROOT/lb
 //	cache ROOT           start the page cache there likewise; its name is ROOT/cache

@@ -40,6 +40,7 @@ func Run(t *testing.T) {
 			"signal":    sendSignal,
 			"cluster":   makeCluster,
 			"readdress": readdress,
+			"stored":    stored,
 			"age":       age,
 			"balance":   balance,
 			"cache":     cache,
