@@ -85,6 +85,7 @@ type Status struct {
 	Stops      bool `json:"stops,omitempty"`       // the node follows Orders.StopSeq; false from an earlier version
 	Undoes     bool `json:"undoes,omitempty"`      // it can undo pushes, and delete files with them
 	Channel    bool `json:"channel,omitempty"`     // it keeps a channel open, see package channel
+	Checks     bool `json:"checks,omitempty"`      // its channel accepts site checks and path tests; false in version 0.1
 
 	Once bool `json:"once,omitempty"` // from iwx-queued --once: the node is silent until its next run
 }

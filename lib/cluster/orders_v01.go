@@ -107,7 +107,7 @@ func (o *Orders) trimForV01(req *PollRequest, now time.Time) {
 	o.Logs = FormatLogRequests(logs)
 }
 
-// answersOfV01 checks the answers that a node without a channel sends in its status.
+// answersOfV01 checks the answers that a node of version 0.1 sends in its status.
 func (b *bounds) answersOfV01(s *Status) {
 	if s.PathTest != nil {
 		b.pathTest(s.PathTest)

@@ -161,7 +161,7 @@ func (n *nodeDaemon) extend(s *cluster.Status) {
 	n.pathTests.Extend(s)
 	n.logs.Extend(s)
 	n.mailLoad.Extend(s)
-	s.Channel = n.serving
+	s.Channel, s.Checks = n.serving, n.serving
 	s.Mirror, s.Full, s.Failover = n.copier.Status(), n.FullDisks(), n.sentry.Report()
 	s.Reboot, s.OpenProxy = maintenance.Report(n.Paths), mailserver.ProxyIsOpen(n.Root)
 	if count := n.panics.Count(); count.Panics > 0 {

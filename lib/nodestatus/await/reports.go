@@ -36,6 +36,9 @@ func Reports(c context.Context, server *local.Server, ids []string, timeout time
 	ctx, cancel := context.WithTimeout(c, timeout)
 	defer cancel()
 	for _, n := range nodes {
+		if !n.Status.Checks {
+			continue
+		}
 		request := number
 		go panics.Catch(func() error { // Keep asking, since a node forgets the request if its daemon restarts.
 			return wait.Until(ctx, wait.Every(time.Second), func() (bool, error) {

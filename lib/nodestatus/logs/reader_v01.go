@@ -16,7 +16,7 @@ import (
 	"iwx/lib/sys/lists"
 )
 
-// readerV01 asks the nodes of version 0.1, which have no channel, through the state.
+// readerV01 asks nodes older than 0.1.2619, which have no channel, through the state.
 type readerV01 struct {
 	run             string                        // prefix of its request IDs
 	public, private *[32]byte                     // the nodes encrypt their lines for this key

@@ -174,7 +174,7 @@ func collectReports(ctx context.Context, s *local.Server, nodes []cluster.Node, 
 	answers := make([]*cluster.PathTestReport, len(nodes))
 	var calls sync.WaitGroup
 	for i, n := range nodes {
-		if orders[n.ID] == nil || !n.Status.Channel || !n.SilentSince.IsZero() {
+		if orders[n.ID] == nil || !n.Status.Checks || !n.SilentSince.IsZero() {
 			continue
 		}
 		calls.Go(func() {

@@ -34,7 +34,7 @@ func TestCollectReports(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	go hub.Serve(ctx, s.Run)
-	status := cluster.Status{Channel: true}
+	status := cluster.Status{Channel: true, Checks: true}
 	nodes := []cluster.Node{{Status: status}, {ID: "silent", Status: status, SilentSince: time.Now()}} // The hub answers for the empty ID.
 	reports, err := collectReports(ctx, s, nodes, map[string]*cluster.PathTest{"": order, "silent": order})
 	if err != nil || ctx.Err() != nil || len(reports) != 1 || !reflect.DeepEqual(reports[""], want) {

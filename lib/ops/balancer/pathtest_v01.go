@@ -7,12 +7,12 @@ import (
 	"iwx/lib/local"
 )
 
-// orderTestsV01 asks the nodes without a channel through the state, and waits until those that are reachable have
+// orderTestsV01 asks the nodes without Status.Checks through the state, and waits until those that are reachable have
 // reported or ctx ends. It returns the reports by node ID.
 func orderTestsV01(ctx context.Context, s *local.Server, nodes []cluster.Node, orders map[string]*cluster.PathTest) (map[string]*cluster.PathTestReport, error) {
 	texts, reports := map[string]string{}, map[string]*cluster.PathTestReport{}
 	for _, n := range nodes {
-		if order := orders[n.ID]; order != nil && !n.Status.Channel {
+		if order := orders[n.ID]; order != nil && !n.Status.Checks {
 			texts[n.ID] = order.String()
 		}
 	}
