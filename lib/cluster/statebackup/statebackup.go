@@ -72,6 +72,7 @@ type Entry struct {
 // NewRecoveryKey makes the key that backups are encrypted to: the identity is
 // shown to the administrator once and never stored, the recipient is kept.
 func NewRecoveryKey() (identity, recipient string, err error) {
+	//lint:ignore SA1019 Earlier versions read only X25519 keys, and age cannot encrypt one file to both kinds.
 	id, err := age.GenerateX25519Identity()
 	if err != nil {
 		return "", "", err
@@ -92,6 +93,7 @@ func Recipient(identity string) (string, error) {
 // opens what is encrypted to all.
 func parseRecipients(text string) (list []age.Recipient, err error) {
 	for _, half := range strings.Fields(text) {
+		//lint:ignore SA1019 The stored keys are X25519 keys.
 		r, err := age.ParseX25519Recipient(half)
 		if err != nil {
 			return nil, fault.New(fault.Usage, "%.80q is not a public recovery key (age1…)", half)
