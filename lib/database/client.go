@@ -19,6 +19,7 @@ import (
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 )
 
@@ -214,12 +215,19 @@ func sqlErrors(messages string) (list []*sqlError) {
 	return list
 }
 
+// earlyRefusal matches an error that the server has sent before the TLS handshake, such as "Too many connections". The
+// client reports it under the same number as a server that does not listen.
+var earlyRefusal = input.Pattern(`error cannot be verified:\s+(\d+) - (.*)`)
+
 // explain turns the failure err of a client, and its standard error messages, into an error with a hint.
 func (s *Server) explain(err error, messages string) error {
 	text := strings.TrimSpace(messages)
 	e := &sqlError{text: fault.Shorten(cmp.Or(text[strings.LastIndex(text, "\n")+1:], err.Error()), 400)} // warnings come first
 	if list := sqlErrors(messages); list != nil {
 		e = list[len(list)-1]
+	}
+	if m := earlyRefusal().FindStringSubmatch(messages); m != nil && e.number == "2002" {
+		e = &sqlError{m[1], fault.Shorten("ERROR "+m[1]+": "+m[2], 400)}
 	}
 	is := func(numbers ...string) bool { return slices.Contains(numbers, e.number) }
 	try := s.ByHand(shell)

@@ -18,6 +18,7 @@ func TestExplain(t *testing.T) {
 	}{
 		{"ERROR 1006 (HY000) at line 1: Can't create database 'shop' (errno: 28 \"No space left on device\")", "no disk space left for database server 192.0.2.3: ", "free up space on that server: ", fault.Failed},
 		{"ERROR 1114 (HY000) at line 9: The table 'post' is full", "no disk space left for database server 192.0.2.3: ", "free up space on that server: ", fault.Failed},
+		{"ERROR 2002 (HY000): Received error packet before completion of TLS handshake. The authenticity of the following error cannot be verified: 1040 - Too many connections", "database server 192.0.2.3 has too many connections: ", "try again, ", fault.Busy},
 		{"ERROR 1040 (08004): Too many connections", "database server 192.0.2.3 has too many connections: ", "try again, ", fault.Busy},
 		{"ERROR 1044 (42000) at line 1: Access denied for user 'iwx'@'%' to database 'shop'", "the administrator account is missing a privilege on database server 192.0.2.3: ", "on the database server, grant the user in database.login ALL ", fault.Failed},
 		{"mariadb-dump: Got error: 2002: \"Can't connect to server on '192.0.2.3' (115)\" when trying to connect", "database server 192.0.2.3 is not responding: ", "check the database server: systemctl status mariadb; ", fault.Busy},
