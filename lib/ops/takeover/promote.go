@@ -96,7 +96,8 @@ func Promote(here *setup.Host, o PromoteOptions) error {
 	err := run(&p.known.Last, p.next, map[Action]func() error{
 		Probe: p.probe, CheckHost: p.checkHost, Describe: p.describe, StopDaemon: p.stopDaemon, Prepare: p.prepare, Install: p.install,
 		OpenBackup: p.openNewestBackup, AwaitSeal: p.awaitSeal, Compare: p.compare, Fence: p.fence, CheckQuorum: p.checkSilent, UpdateMail: p.updateMail,
-		LockMirror: p.beginSwitchover, CopyMost: p.copyMost, Rehearse: p.rehearse, CheckReplica: p.checkReplica, StopManager: p.stopManager, CopyRest: p.copyRest, Release: p.release,
+		LockMirror: p.beginSwitchover, CopyMost: p.cancellable(p.copyMost), Rehearse: p.cancellable(p.rehearse),
+		CheckReplica: p.cancellable(p.checkReplica), StopManager: p.cancellable(p.stopManager), CopyRest: p.cancellable(p.copyRest), Release: p.release,
 		Mount: p.takeShares, PromoteReplica: p.takeDatabases, Serve: p.serve, TakeInventory: p.takeInventory, AwaitNodes: p.awaitNodes, Merge: p.merge, Finish: p.finish, Recheck: p.recheck,
 	})
 	p.closeHandover()
@@ -105,6 +106,18 @@ func Promote(here *setup.Host, o PromoteOptions) error {
 		return errors.Join(err, systemd.EnableNow(context.WithoutCancel(p.Ctx), local.DaemonUnit))
 	}
 	return err
+}
+
+// cancellable wraps a step of a switchover that leaves the manager its role. After Ctrl-C, the step's own error and hint
+// would describe a fault that does not exist.
+func (p *promotion) cancellable(step func() error) func() error {
+	return func() error {
+		err := step()
+		if err != nil && p.Ctx.Err() != nil {
+			return p.Ctx.Err()
+		}
+		return err
+	}
 }
 
 // next updates the facts, and reports what Next decides.
