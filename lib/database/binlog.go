@@ -73,6 +73,25 @@ func lastCrash(vars variables) string {
 	return ""
 }
 
+// ranSince reports whether MariaDB has run without a restart since it wrote to the log with that name. logs are the
+// paths of all logs, oldest first.
+func ranSince(logs []string, name string) bool {
+	// In a log's first event, two versions are followed by a time, which is zero unless the server has just started.
+	const startTimeOffset = magicSize + headerSize + 2 + 50
+	for _, log := range slices.Backward(logs) {
+		if filepath.Base(log) == name {
+			return true
+		}
+		var started [4]byte
+		file, _ := os.Open(log)
+		_, err := file.ReadAt(started[:], startTimeOffset)
+		if file.Close(); err != nil || started != [4]byte{} {
+			break
+		}
+	}
+	return false
+}
+
 // unapplied returns the file and offset of each transaction in the relay logs that a stopped replica has not applied,
 // followed by their end.
 // The position in status is not reliable, because MariaDB does not save it with each transaction.

@@ -143,12 +143,13 @@ func (r *Replica) Seal(ctx context.Context, readOnlyDisk bool) error {
 const syncLapse = 15 * time.Second
 
 // noteSync keeps a file fresh while the primary waits for the replica before it confirms a commit. A primary that does
-// not answer leaves the file as it is.
+// not answer leaves the file as it is. The file names the current log, because a restarted primary begins a new one and
+// at first waits for no replica.
 func (r *Replica) noteSync(ctx context.Context) {
 	rows, err := r.server.query(ctx, "SHOW GLOBAL STATUS WHERE Variable_name IN "+
-		"('Rpl_semi_sync_master_status', 'Rpl_semi_sync_master_clients') AND Value IN ('ON', '1')")
-	if len(rows) == 2 {
-		_ = os.WriteFile(r.inSync, []byte("\n"), 0o600) // Without it, the replica needs the whole log.
+		"('Rpl_semi_sync_master_status', 'Rpl_semi_sync_master_clients') AND Value IN ('ON', '1')", "SHOW MASTER STATUS")
+	if len(rows) == 3 {
+		_ = os.WriteFile(r.inSync, []byte(columns(rows[2])[0]), 0o600) // Without it, the replica needs the whole log.
 	} else if err == nil {
 		_ = os.Remove(r.inSync)
 	}
@@ -161,7 +162,8 @@ func (r *Replica) LogEnd() failover.LogEnd {
 	if base == "" || logs == nil {
 		return failover.LogEnd{Error: "no binary log was found"}
 	}
-	last := slices.MaxFunc(logs, func(a, b string) int { return cmp.Or(len(a)-len(b), strings.Compare(a, b)) })
+	slices.SortFunc(logs, func(a, b string) int { return cmp.Or(len(a)-len(b), strings.Compare(a, b)) })
+	last := logs[len(logs)-1]
 	if index, err := os.ReadFile(base + ".index"); err == nil && !strings.HasSuffix(string(index), filepath.Base(last)+"\n") {
 		return failover.LogEnd{Error: "the binary logs do not match " + base + ".index"}
 	}
@@ -173,7 +175,9 @@ func (r *Replica) LogEnd() failover.LogEnd {
 		r.logVersion, r.logEnd = version, readLogEnd(last, info)
 	}
 	end := r.logEnd
-	if seen, err := os.Stat(r.inSync); err != nil || wait.FileOlder(seen.ModTime(), info.ModTime().Add(-syncLapse)) {
+	observed, _ := os.ReadFile(r.inSync)
+	seen, err := os.Stat(r.inSync)
+	if err != nil || !ranSince(logs, string(observed)) || wait.FileOlder(seen.ModTime(), info.ModTime().Add(-syncLapse)) {
 		end.Confirmed = ""
 	}
 	return end

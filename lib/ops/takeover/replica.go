@@ -48,7 +48,7 @@ func (p *promotion) awaitReplica(managerStopped bool) (hasReplica bool, err erro
 	if managerStopped && !primary.ReadOnly() {
 		return false, fault.Hint(fault.New(fault.Failed, "the manager's MariaDB still accepts writes"), "on the manager: journalctl -u iwx-queued")
 	}
-	if managerStopped && primary.Broken != nil {
+	if (managerStopped || p.known.DryRun) && primary.Broken != nil {
 		p.noteInterrupted(*primary.Broken)
 	}
 	if p.known.Mirror.Replica = asked; p.known.DryRun {
