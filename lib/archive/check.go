@@ -93,12 +93,7 @@ func (n names) add(what, name string) error {
 
 // covers reports whether domain is one of the names, or below one.
 func (n names) covers(domain string) bool {
-	for found := true; found; _, domain, found = strings.Cut(domain, ".") {
-		if n[domain] {
-			return true
-		}
-	}
-	return false
+	return host.Closest(domain, func(name string) bool { return n[name] }) != ""
 }
 
 func atMost(what string, n, limit int) error {

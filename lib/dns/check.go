@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 )
 
@@ -322,12 +323,7 @@ func (c *contents) renamed(name string) bool {
 
 // delegated reports whether a name lies in a zone beneath this one.
 func (c *contents) delegated(name string) bool {
-	for rest := parentName(name); rest != ""; rest = parentName(rest) {
-		if c.at[rest]["NS"] != nil {
-			return true
-		}
-	}
-	return false
+	return host.Closest(parentName(name), func(parent string) bool { return c.at[parent]["NS"] != nil }) != ""
 }
 
 // fullName returns a name with its zone.

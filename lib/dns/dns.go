@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 )
 
@@ -198,12 +199,7 @@ func (x Index) Of(name string) *Zone { return x[closest(name, x)] }
 
 // closest returns the zone that a name lies in, "" if there is none.
 func closest(name string, zones map[string]*Zone) string {
-	for ; name != ""; name = parentName(name) {
-		if zones[name] != nil {
-			return name
-		}
-	}
-	return ""
+	return host.Closest(name, func(zone string) bool { return zones[zone] != nil })
 }
 
 // parentName returns a name without its first label.

@@ -3,9 +3,9 @@ package state
 import (
 	"context"
 	"database/sql"
-	"strings"
 
 	"iwx/lib/inventory"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 )
 
@@ -21,10 +21,7 @@ type Owners map[string]Owner
 
 // Of returns the owner of a domain: that of the closest name at or above it.
 func (o Owners) Of(name string) Owner {
-	for name != "" && o[name].User == "" {
-		_, name, _ = strings.Cut(name, ".")
-	}
-	return o[name]
+	return o[host.Closest(name, func(domain string) bool { return o[domain].User != "" })]
 }
 
 // Owners returns the owners of all domains, including those of sites that are being deleted.

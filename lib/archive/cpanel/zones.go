@@ -8,6 +8,7 @@ import (
 	"iwx/lib/dns"
 	"iwx/lib/mail"
 	"iwx/lib/site"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 )
@@ -52,12 +53,7 @@ func isService(name string) bool { return serviceName().MatchString(name) }
 
 // owns reports whether a domain is one of the sites' names, or below one.
 func (t *translator) owns(domain string) bool {
-	for found := true; found; _, domain, found = strings.Cut(domain, ".") {
-		if t.names[domain] {
-			return true
-		}
-	}
-	return false
+	return host.Closest(domain, func(name string) bool { return t.names[name] }) != ""
 }
 
 // readZones parses the zones, and learns from them which addresses the old server has.

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 )
 
@@ -78,10 +79,7 @@ func related(ctx context.Context, store *state.Store, names []string) (sites []s
 		tops[strings.Join(labels[max(0, len(labels)-2):], ".")] = true
 	}
 	within := func(name string) bool {
-		for name != "" && !tops[name] {
-			_, name, _ = strings.Cut(name, ".")
-		}
-		return name != ""
+		return host.Closest(name, func(domain string) bool { return tops[domain] }) != ""
 	}
 	if sites, err = store.SiteNames(ctx); err != nil {
 		return nil, nil, err

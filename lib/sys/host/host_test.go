@@ -239,3 +239,15 @@ func TestRemoteType(t *testing.T) {
 		}
 	}
 }
+
+func TestClosest(t *testing.T) {
+	known := map[string]bool{"example.org": true, "shop.example.org": true}
+	for name, want := range map[string]string{
+		"example.org": "example.org", "www.example.org": "example.org", "a.b.shop.example.org": "shop.example.org",
+		"myexample.org": "", "org": "", "": "",
+	} {
+		if got := Closest(name, func(domain string) bool { return known[domain] }); got != want {
+			t.Errorf("Closest(%q) = %q, want %q", name, got, want)
+		}
+	}
+}

@@ -86,3 +86,11 @@ func IsName(name string) bool {
 	}
 	return len(name) <= 253
 }
+
+// Closest returns name or its closest parent domain for which has returns true, or "" if there is none.
+func Closest(name string, has func(domain string) bool) string {
+	for name != "" && !has(name) {
+		_, name, _ = strings.Cut(name, ".")
+	}
+	return name
+}
