@@ -33,6 +33,13 @@ type Caller struct {
 	Cleanup  func(func())  // defers a function until the caller has finished with the server
 }
 
+// WarnAll prints each text as a warning.
+func (c Caller) WarnAll(warnings []string) {
+	for _, warning := range warnings {
+		c.Warnf("%s", warning)
+	}
+}
+
 // CallerOf returns the Caller for a tool.
 func CallerOf(c *cli.Context) Caller {
 	return Caller{UI: c, Now: c.Now, Operator: sync.OnceValue(c.Operator), Cleanup: c.Cleanup}

@@ -67,7 +67,7 @@ func Apply(ctx context.Context, server *local.Server, documents []*document.Docu
 		return nil, err
 	}
 	for _, a := range changing {
-		x.warn(a.After.Skipped)
+		x.WarnAll(a.After.Skipped)
 	}
 	if err = errors.Join(err, x.Finish()); err != nil {
 		return plans, err

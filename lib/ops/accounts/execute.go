@@ -82,7 +82,7 @@ func (x *Executor) Commit(content sites.Content) (err error) {
 		if len(ch.Specs) > 0 {
 			ch.Warnings, err = x.Check(x.ctx, ch)
 		}
-		x.warn(ch.Warnings)
+		x.WarnAll(ch.Warnings)
 		return err
 	}
 	settle, err := x.clearMailboxes()
@@ -98,16 +98,10 @@ func (x *Executor) Commit(content sites.Content) (err error) {
 		if _, err = x.Save(x.ctx, &ch.SiteChange); err == nil {
 			x.Saved = true
 			x.Poke()
-			x.warn(ch.Warnings)
+			x.WarnAll(ch.Warnings)
 		}
 	}
 	return err
-}
-
-func (x *Executor) warn(warnings []string) {
-	for _, warning := range warnings {
-		x.Warnf("%s", warning)
-	}
 }
 
 // Finish has the mail server follow the change, deletes the sites that the plans give up, and verifies the accounts.

@@ -158,9 +158,7 @@ func (r *Recovery) loadDatabase(of *site.Database, request database.Request) err
 		return err
 	}
 	r.Notef("restored %s", restore)
-	for _, warning := range restore.Warnings {
-		r.Warnf("%s", warning)
-	}
+	r.WarnAll(restore.Warnings)
 	switch {
 	case restore.Target != of.Name:
 		r.Hint("this is a copy, which the site's user can read; to replace the live data instead, add --replace")
@@ -208,9 +206,7 @@ func (r *Recovery) refreshLogin(of *site.Database) error {
 		return err
 	}
 	userFiles, err := server.RefreshLogin(r.ctx, of)
-	for _, warning := range sites.LoginWarnings(userFiles) {
-		r.Warnf("%s", warning)
-	}
+	r.WarnAll(sites.LoginWarnings(userFiles))
 	return err
 }
 

@@ -41,9 +41,7 @@ func (r *Recovery) DatabaseUntil(of *site.Database, request database.Request, un
 			return fault.Errorf("database %s is unchanged: %w", of.Name, err)
 		}
 		r.Notef("replayed %s between the dump of %s and %s", human.Count(replayed.Transactions, "transaction", "transactions"), timeText(position.At), until.Local().Format(time.DateTime+" MST"))
-		for _, warning := range replayed.Warnings {
-			r.Warnf("%s", warning)
-		}
+		r.WarnAll(replayed.Warnings)
 		request.Dump = replayed.Dump
 		return r.loadDatabase(of, request)
 	})

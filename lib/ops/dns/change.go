@@ -96,9 +96,7 @@ func Save(c context.Context, z *Zones, zone *dns.Zone, former func(serial uint32
 		onlyZone = new(desired.BINDZone(zone, text))
 	}
 	err = Commit(c, z, zone.Name, onlyZone, func(ctx context.Context) error { return z.Store.PutZone(ctx, zone) })
-	for _, warning := range warnings {
-		z.Warnf("%s", warning)
-	}
+	z.WarnAll(warnings)
 	return err
 }
 

@@ -93,9 +93,7 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	for _, note := range ch.zoneNotes {
 		e.Notef("%s", note)
 	}
-	for _, warning := range slices.Concat(ch.Warnings, warnings, sessionWarnings) {
-		e.Warnf("%s", warning)
-	}
+	e.WarnAll(slices.Concat(ch.Warnings, warnings, sessionWarnings))
 	return op, errors.Join(e.dropRemoved(ctx, drops), e.applier.pruneCertificates(ctx))
 }
 

@@ -34,9 +34,7 @@ func (v *splitVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	for _, text := range result.Skipped {
-		c.Warnf("%s", text)
-	}
+	server.WarnAll(result.Skipped)
 	for _, text := range result.Notes {
 		c.Notef("%s", text)
 	}

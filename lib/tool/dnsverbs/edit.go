@@ -245,9 +245,7 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 // the change, so that only new mistakes are reported.
 func warnOfMistakes(c *cli.Context, z *dnsops.Zones, zone *dns.Zone, before []dns.Set, changed dns.Record) error {
 	warnings, err := zone.Warnings(z.Defaults, before)
-	for _, warning := range warnings {
-		c.Warnf("%s", warning)
-	}
+	z.WarnAll(warnings)
 	if len(warnings) > 0 {
 		c.Notef("hint: iwx-dns list %s", zone.Name)
 	}

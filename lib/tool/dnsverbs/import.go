@@ -79,9 +79,7 @@ func (v *importVerb) Run(c *cli.Context, server *local.Server) error {
 	if zone.Key == nil {
 		warnIfSigned(c, server, file)
 	}
-	for _, warning := range append(warnings, former.Lost(z.Defaults, before, after)...) {
-		c.Warnf("%s", warning)
-	}
+	server.WarnAll(append(warnings, former.Lost(z.Defaults, before, after)...))
 	return nil
 }
 

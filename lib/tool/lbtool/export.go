@@ -56,9 +56,7 @@ func (v *exportVerb) Run(c *cli.Context, b *balancing) error {
 			}
 		})
 	}
-	for _, warning := range plan.Warnings {
-		c.Warnf("%s", warning)
-	}
+	b.WarnAll(plan.Warnings)
 	data, err := plan.Config(v.Format)
 	if err != nil {
 		return err

@@ -138,9 +138,7 @@ func (v *cronSetVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return fault.Hint(err, "see crontab(5) and iwx-cron(7)")
 	}
-	for _, warning := range warnings {
-		c.Warnf("%s", warning)
-	}
+	server.WarnAll(warnings)
 	return v.replace(c, server, string(text), "changed the crontab of", v.Flags)
 }
 

@@ -119,9 +119,7 @@ func (p *Plan) RepairLogin(s *site.Site) (err error) {
 		return err
 	}
 	usersOwnFiles, err := server.PutLogin(of) // these are not replaced
-	for _, warning := range sites.LoginWarnings(usersOwnFiles) {
-		p.editor.Warnf("%s", warning)
-	}
+	p.editor.WarnAll(sites.LoginWarnings(usersOwnFiles))
 	return err
 }
 
