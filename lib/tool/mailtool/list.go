@@ -10,6 +10,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/tool/view"
 )
 
 type listVerb struct {
@@ -84,12 +85,6 @@ func (m *mailboxes) addressTable(c *cli.Context, rows []mail.Address) cli.Table[
 		}
 		return human.Mark{Text: "active", Level: human.Good}
 	}
-	quota := func(a mail.Address) any {
-		if a.Quota == 0 {
-			return nil
-		}
-		return cli.Bytes(a.Quota)
-	}
 	filter := func(a mail.Address) (f mailserver.UserFilter) {
 		if !a.IsAlias() {
 			f = mailserver.ReadUserFilter(m.Root, a.Name)
@@ -115,7 +110,7 @@ func (m *mailboxes) addressTable(c *cli.Context, rows []mail.Address) cli.Table[
 	return cli.Table[mail.Address]{Singular: "address", Plural: "addresses", Empty: "no addresses yet: iwx-mail add ann@example.org", Columns: []cli.Column[mail.Address]{
 		{Name: "address", Value: func(a mail.Address) any { return a.Name }},
 		{Name: "state", Value: state},
-		{Name: "quota", Value: quota, OmitIfEmpty: true},
+		{Name: "quota", Value: func(a mail.Address) any { return view.UnlessZero(cli.Bytes(a.Quota)) }, OmitIfEmpty: true},
 		{Name: "to", Value: func(a mail.Address) any { return a.Targets() }, OmitIfEmpty: true},
 		{Name: "used", Value: used, OmitIfEmpty: true},
 		{Name: "hourly", Value: hourly, OmitIfEmpty: true},

@@ -93,12 +93,7 @@ func recordTable(withFormer bool) cli.Table[nodeRow] {
 		return func(r nodeRow) any { return condition.StateOf(r.conditions, kind) }
 	}
 	blocked := func(get func(*cluster.Blocked) any) func(nodeRow) any {
-		return func(r nodeRow) any {
-			if r.Status.Blocked == nil {
-				return nil
-			}
-			return get(r.Status.Blocked)
-		}
+		return func(r nodeRow) any { return view.UnlessNil(r.Status.Blocked, get) }
 	}
 	return cli.Table[nodeRow]{Singular: "node", Plural: "nodes", Columns: []cli.Column[nodeRow]{
 		{Name: "node", Value: func(r nodeRow) any { return r.Name }},
@@ -127,7 +122,7 @@ func recordTable(withFormer bool) cli.Table[nodeRow] {
 				human.Duration(time.Duration(u.Silence)*time.Millisecond), cluster.TimeFromMillis(u.At).Local().Format(time.DateTime))
 		}, Detail: true},
 		{Name: "paused", Value: func(r nodeRow) any { return r.Paused }, Detail: true},
-		{Name: "running", Value: func(r nodeRow) any { return view.Entry(r.Status.Running) }, Detail: true},
+		{Name: "running", Value: func(r nodeRow) any { return view.UnlessZero(cli.ID(r.Status.Running)) }, Detail: true},
 		{Name: "running_since", Value: func(r nodeRow) any { return cluster.TimeFromMillis(r.Status.RunningSince) }, Detail: true},
 		{Name: "blocked_at", Value: blocked(func(b *cluster.Blocked) any { return cli.ID(b.Seq) }), Detail: true},
 		{Name: "error", Value: blocked(func(b *cluster.Blocked) any { return b.Error }), Detail: true},

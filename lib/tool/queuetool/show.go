@@ -17,6 +17,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
+	"iwx/lib/tool/view"
 )
 
 type showVerb struct {
@@ -44,7 +45,7 @@ type shown struct {
 // showTable returns the columns of an entry.
 func showTable() cli.Table[shown] {
 	ofCommand := func(value func(*queue.Command) any) func(shown) any {
-		return func(s shown) any { return unlessNil(s.command, value) }
+		return func(s shown) any { return view.UnlessNil(s.command, value) }
 	}
 	return cli.Table[shown]{Singular: "entry", Plural: "entries", Columns: []cli.Column[shown]{
 		{Name: "entry", Value: func(s shown) any { return s.name }},
@@ -53,10 +54,10 @@ func showTable() cli.Table[shown] {
 		{Name: "nodes_done", Value: func(s shown) any { return cli.Fraction{Done: uint64(s.done), Total: uint64(s.total)} }},
 		{Name: "for", Value: func(s shown) any { return s.targets }},
 		{Name: "queued", Value: func(s shown) any {
-			return unlessNil(cmp.Or(s.command, s.stub), func(q *queue.Command) any { return cli.Date(q.QueuedAt) })
+			return view.UnlessNil(cmp.Or(s.command, s.stub), func(q *queue.Command) any { return cli.Date(q.QueuedAt) })
 		}},
 		{Name: "by", Value: func(s shown) any {
-			return unlessNil(cmp.Or(s.command, s.stub), func(q *queue.Command) any { return q.QueuedBy })
+			return view.UnlessNil(cmp.Or(s.command, s.stub), func(q *queue.Command) any { return q.QueuedBy })
 		}},
 		{Name: "user", Value: ofCommand(func(q *queue.Command) any { return q.User })},
 		{Name: "cwd", Value: ofCommand(func(q *queue.Command) any { return q.Dir })},
@@ -80,9 +81,11 @@ func showTable() cli.Table[shown] {
 			return q.Timeout
 		})},
 		{Name: "rerun", Value: ofCommand(func(q *queue.Command) any { return q.Rerun })},
-		{Name: "cancelled", Value: func(s shown) any { return unlessNil(s.void, func(v *state.Void) any { return saidBy(v) }) }},
-		{Name: "epoch", Value: func(s shown) any { return unlessNil(s.record, func(r *queue.Record) any { return r.Epoch }) }},
-		{Name: "hash", Value: func(s shown) any { return unlessNil(s.record, func(r *queue.Record) any { return r.Hash.String() }) }},
+		{Name: "cancelled", Value: func(s shown) any { return view.UnlessNil(s.void, func(v *state.Void) any { return saidBy(v) }) }},
+		{Name: "epoch", Value: func(s shown) any { return view.UnlessNil(s.record, func(r *queue.Record) any { return r.Epoch }) }},
+		{Name: "hash", Value: func(s shown) any {
+			return view.UnlessNil(s.record, func(r *queue.Record) any { return r.Hash.String() })
+		}},
 	}}
 }
 
@@ -377,15 +380,7 @@ func moment(ms int64) *time.Time {
 	return &t
 }
 
-// unlessNil returns the value of a column about v, which is empty if v is nil.
-func unlessNil[T any](v *T, value func(*T) any) any {
-	if v == nil {
-		return nil
-	}
-	return value(v)
-}
-
-func pointed[T any](v *T) any { return unlessNil(v, func(v *T) any { return *v }) }
+func pointed[T any](v *T) any { return view.UnlessNil(v, func(v *T) any { return *v }) }
 
 // indented returns an output below its name, "" if there is none. The output of a sensitive command
 // is not kept, nor one for which the disk had no room.

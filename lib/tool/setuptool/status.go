@@ -125,12 +125,7 @@ func reportTable(o cli.Output, now time.Time) cli.Table[*statusPage] {
 		{Name: "cluster", Value: func(r *statusPage) any { return r.id.ClusterName }},
 		{Name: "cluster_id", Value: func(r *statusPage) any { return r.id.ClusterID }},
 		{Name: "quorum_ip", Head: "quorum ip", Value: func(r *statusPage) any { return view.Address(r.id.Manager.Addr()) }},
-		{Name: "port", Value: func(r *statusPage) any {
-			if r.id.Manager.Port() == 0 {
-				return nil
-			}
-			return int(r.id.Manager.Port())
-		}},
+		{Name: "port", Value: func(r *statusPage) any { return view.UnlessZero(int(r.id.Manager.Port())) }},
 		{Name: "address", Value: func(r *statusPage) any { return view.Address(r.id.Address) }},
 		{Name: "daemon", Value: of(condition.KindDaemon)},
 		{Name: "manager", Value: of(condition.KindManager)},

@@ -21,6 +21,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
+	"iwx/lib/tool/view"
 )
 
 type importVerb struct {
@@ -250,12 +251,6 @@ func importTable(root string) cli.Table[*vhostimport.Candidate] {
 		}
 		return *cand.Site
 	}
-	uid := func(cand row) any {
-		if uid := newSite(cand).UID; uid != 0 {
-			return uid
-		}
-		return nil
-	}
 	size := func(cand row) any {
 		if cand.Content == nil {
 			return nil
@@ -274,7 +269,7 @@ func importTable(root string) cli.Table[*vhostimport.Candidate] {
 		{Name: "state", Value: func(cand row) any { return mark(cand) }},
 		{Name: "owner", Value: func(cand row) any { return cand.Owner }},
 		{Name: "user", Value: func(cand row) any { return newSite(cand).User }},
-		{Name: "uid", Head: "UID", Value: uid, Detail: true},
+		{Name: "uid", Head: "UID", Value: func(cand row) any { return view.UnlessZero(newSite(cand).UID) }, Detail: true},
 		{Name: "aliases", Value: func(cand row) any { return cand.Names[min(1, len(cand.Names)):] }, OmitIfEmpty: true, Truncate: true},
 		{Name: "root", Value: func(cand row) any { return withoutRoot(cand.Root) }, Truncate: true},
 		{Name: "size", Value: size},

@@ -24,6 +24,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
+	"iwx/lib/tool/view"
 )
 
 type listVerb struct {
@@ -72,12 +73,6 @@ func siteTable(server *local.Server) cli.Table[state.SiteRow] {
 		}
 		return cmp.Or(s.Htaccess, site.LimitedHtaccess)
 	}
-	quota := func(s state.SiteRow) any {
-		if s.Quota == 0 {
-			return nil
-		}
-		return cli.Bytes(s.Quota)
-	}
 	return cli.Table[state.SiteRow]{Singular: "site", Plural: "sites", Empty: "no sites yet: iwx-site add example.org", Columns: []cli.Column[state.SiteRow]{
 		{Name: "domain", Value: func(s state.SiteRow) any { return s.Domain }},
 		{Name: "user", Value: func(s state.SiteRow) any { return s.User }},
@@ -93,7 +88,7 @@ func siteTable(server *local.Server) cli.Table[state.SiteRow] {
 		{Name: "missing", Value: func(s state.SiteRow) any { return map[bool]string{true: "404"}[s.NotFound] }, Detail: true},
 		{Name: "closed", Value: func(s state.SiteRow) any { return s.Closed }, Detail: true},
 		{Name: "used", Value: used, OmitIfEmpty: true},
-		{Name: "quota", Value: quota, OmitIfEmpty: true},
+		{Name: "quota", Value: func(s state.SiteRow) any { return view.UnlessZero(cli.Bytes(s.Quota)) }, OmitIfEmpty: true},
 		{Name: "mail_hourly", Value: func(s state.SiteRow) any { return max(0, cmp.Or(s.MailHourly, server.Config.Mail.SiteHourly)) }, Detail: true},
 		{Name: "database", Value: func(s state.SiteRow) any { return s.Database }, Detail: true},
 		{Name: "home", Value: func(s state.SiteRow) any { return s.Home }, Detail: true},
@@ -106,10 +101,10 @@ func siteTable(server *local.Server) cli.Table[state.SiteRow] {
 		{Name: "docroot", Value: func(s state.SiteRow) any { return s.Docroot }, Detail: true},
 		{Name: "redirect", Value: func(s state.SiteRow) any { return s.Redirect }, Detail: true},
 		{Name: "proxy", Value: func(s state.SiteRow) any { return s.Proxy }, Detail: true},
-		{Name: "memory", Value: func(s state.SiteRow) any { return limit(cli.Bytes(s.InForce.Memory)) }, Detail: true},
-		{Name: "cpu", Head: "CPU%", Value: func(s state.SiteRow) any { return limit(s.InForce.CPU) }, Detail: true},
-		{Name: "tasks", Value: func(s state.SiteRow) any { return limit(s.InForce.Tasks) }, Detail: true},
-		{Name: "database_connections", Value: func(s state.SiteRow) any { return limit(s.InForce.Connections) }, Detail: true},
+		{Name: "memory", Value: func(s state.SiteRow) any { return view.UnlessZero(cli.Bytes(s.InForce.Memory)) }, Detail: true},
+		{Name: "cpu", Head: "CPU%", Value: func(s state.SiteRow) any { return view.UnlessZero(s.InForce.CPU) }, Detail: true},
+		{Name: "tasks", Value: func(s state.SiteRow) any { return view.UnlessZero(s.InForce.Tasks) }, Detail: true},
+		{Name: "database_connections", Value: func(s state.SiteRow) any { return view.UnlessZero(s.InForce.Connections) }, Detail: true},
 		{Name: "localhost", Value: func(s state.SiteRow) any { return s.Localhost }, Detail: true},
 		{Name: "sftp_password", Head: "SFTP password", Value: func(s state.SiteRow) any { return s.Password != "" }, Detail: true},
 	}}
@@ -186,10 +181,10 @@ func cacheColumns() []cli.Column[state.SiteRow] {
 		}
 	}
 	return []cli.Column[state.SiteRow]{
-		{Name: "cache", Value: func(s state.SiteRow) any { return limit(time.Duration(s.Cache) * time.Second) }, Detail: true},
+		{Name: "cache", Value: func(s state.SiteRow) any { return view.UnlessZero(time.Duration(s.Cache) * time.Second) }, Detail: true},
 		{Name: "cache_ignore", Value: func(s state.SiteRow) any { return s.CacheIgnore }, Detail: true, OmitIfEmpty: true},
 		{Name: "cache_keep", Value: func(s state.SiteRow) any { return s.CacheKeep }, Detail: true, OmitIfEmpty: true},
-		{Name: "login_limit", Value: ifOwn(func(s state.SiteRow) any { return limit(int64(max(0, s.LoginLimit))) }), Detail: true},
+		{Name: "login_limit", Value: ifOwn(func(s state.SiteRow) any { return view.UnlessZero(int64(max(0, s.LoginLimit))) }), Detail: true},
 		{Name: "shield", Value: ifOwn(func(s state.SiteRow) any { return s.Shield }), Detail: true},
 		{Name: "query_timeout", Value: func(s state.SiteRow) any {
 			return map[bool]any{true: s.QueryLimit(0)}[s.QueryTimeout != 0]

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
+	"iwx/lib/tool/view"
 )
 
 type topVerb struct {
@@ -51,9 +52,9 @@ func (v *topVerb) Run(c *cli.Context, server *local.Server) error {
 		{Name: "memory", Value: func(u logs.SiteUsage) any { return cli.Bytes(u.Memory) }},
 		{Name: "tasks", Value: func(u logs.SiteUsage) any { return u.Tasks }},
 		{Name: "servers", Value: func(u logs.SiteUsage) any { return u.Servers }},
-		{Name: "cpu_limit", Value: func(u logs.SiteUsage) any { return limit(u.Site.InForce.CPU) }, OmitIfEmpty: true},
-		{Name: "memory_limit", Value: func(u logs.SiteUsage) any { return limit(cli.Bytes(u.Site.InForce.Memory)) }, OmitIfEmpty: true},
-		{Name: "tasks_limit", Value: func(u logs.SiteUsage) any { return limit(u.Site.InForce.Tasks) }, OmitIfEmpty: true},
+		{Name: "cpu_limit", Value: func(u logs.SiteUsage) any { return view.UnlessZero(u.Site.InForce.CPU) }, OmitIfEmpty: true},
+		{Name: "memory_limit", Value: func(u logs.SiteUsage) any { return view.UnlessZero(cli.Bytes(u.Site.InForce.Memory)) }, OmitIfEmpty: true},
+		{Name: "tasks_limit", Value: func(u logs.SiteUsage) any { return view.UnlessZero(u.Site.InForce.Tasks) }, OmitIfEmpty: true},
 		{Name: "cache_hits", Head: "HIT%", Value: func(u logs.SiteUsage) any { return hitRate(u.Cache) }, OmitIfEmpty: true},
 	}}
 	if err := table.Write(c, v.Output, list); err != nil || len(missing) == 0 {
@@ -112,12 +113,4 @@ func hitRate(c site.CacheCounts) any {
 		return nil
 	}
 	return 100 * c.Hits / (c.Hits + c.Misses)
-}
-
-// limit returns a limit for a table, nil for none.
-func limit[T ~int64](value T) any {
-	if value == 0 {
-		return nil
-	}
-	return value
 }

@@ -58,12 +58,7 @@ func nodeTable(now time.Time) cli.Table[nodestatus.Row] {
 		}
 	}
 	blocked := func(value func(*cluster.Blocked) any) func(nodestatus.Row) any {
-		return func(r nodestatus.Row) any {
-			if r.Status.Blocked == nil {
-				return nil
-			}
-			return value(r.Status.Blocked)
-		}
+		return func(r nodestatus.Row) any { return UnlessNil(r.Status.Blocked, value) }
 	}
 	return cli.Table[nodestatus.Row]{Singular: "node", Plural: "nodes", Columns: []cli.Column[nodestatus.Row]{
 		{Name: "node", Value: func(r nodestatus.Row) any { return r.Name }},
@@ -75,7 +70,7 @@ func nodeTable(now time.Time) cli.Table[nodestatus.Row] {
 		{Name: "attempts", Value: blocked(func(b *cluster.Blocked) any { return b.Attempts }), OmitIfEmpty: true},
 		{Name: "next_retry", Value: blocked(func(b *cluster.Blocked) any { return cluster.TimeFromMillis(b.RetryAt) }), OmitIfEmpty: true},
 		{Name: "since", Value: func(r nodestatus.Row) any { return r.Conditions[0].Since }, OmitIfEmpty: true},
-		{Name: "running", Value: func(r nodestatus.Row) any { return Entry(r.Status.Running) }, OmitIfEmpty: true},
+		{Name: "running", Value: func(r nodestatus.Row) any { return UnlessZero(cli.ID(r.Status.Running)) }, OmitIfEmpty: true},
 		{Name: "running_since", Value: func(r nodestatus.Row) any { return cluster.TimeFromMillis(r.Status.RunningSince) }, OmitIfEmpty: true},
 		{Name: "profile", Value: notable(condition.KindProfile), OmitIfEmpty: true},
 		{Name: "storage", Value: notable(condition.KindStorage), OmitIfEmpty: true},
@@ -104,12 +99,21 @@ func Baseline(n *cluster.Node) any {
 	return cli.Fraction{Done: uint64(n.Baseline.Done), Total: uint64(n.Baseline.Total)}
 }
 
-// Entry returns the number of an entry for a column, nil for 0.
-func Entry(seq uint64) any {
-	if seq == 0 {
+// UnlessZero returns a value for a column, nil if it is zero.
+func UnlessZero[T comparable](value T) any {
+	var zero T
+	if value == zero {
 		return nil
 	}
-	return cli.ID(seq)
+	return value
+}
+
+// UnlessNil returns the value of a column about v, which is empty if v is nil.
+func UnlessNil[T any](v *T, value func(*T) any) any {
+	if v == nil {
+		return nil
+	}
+	return value(v)
 }
 
 // NotFetched returns the first entry that a node has not fetched, or nil.
