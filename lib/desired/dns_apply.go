@@ -31,10 +31,7 @@ func NameServer(s *local.Server, now func() time.Time) (*bind.Server, error) {
 // not write the files of zones that are equal to one of known. The caller holds the lock of the profile, or
 // is its applier.
 func ServeZones(ctx context.Context, s *local.Server, now func() time.Time, known ...dns.Zone) (bind.Refused, error) {
-	former := map[string]*dns.Zone{}
-	for i := range known {
-		former[known[i].Name] = &known[i]
-	}
+	former := dns.IndexOf(known)
 	b, want, err := zones(ctx, s, now, func(b *bind.Server, z *dns.Zone, _ *dns.Defaults) bool {
 		return former[z.Name] != nil && reflect.DeepEqual(former[z.Name], z) && b.ZoneStamp(z.Name) != ""
 	})

@@ -132,9 +132,12 @@ func (z *Zone) Owns(key Key, data string) bool {
 	return slices.Contains(findSet(z.Sets, key).Data, data)
 }
 
+// Stored returns the zone's own set with a key, or nil if it has none.
+func (z *Zone) Stored(key Key) *Set { return lookupSet(z.Sets, key) }
+
 // own returns the administrator's set of a key, or else one that would change nothing.
 func (z *Zone) own(generated []Set, key Key) Set {
-	if set := lookupSet(z.Sets, key); set != nil {
+	if set := z.Stored(key); set != nil {
 		return *set
 	}
 	follows := slices.ContainsFunc(generated, func(s Set) bool { // In an imported zone, an address replaces both types.

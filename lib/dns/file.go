@@ -13,6 +13,7 @@ import (
 	"golang.org/x/text/encoding/charmap"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // Source is a zone file to read, RFC 1035 §5.
@@ -62,10 +63,10 @@ func Read(src Source) (*File, error) {
 		return nil, fault.Hint(fault.New(fault.Usage, "%s: %w", src.Name, errEmpty), "check whether the command or export that created it failed")
 	}
 	if r.automatic > 0 {
-		f.Notes = append(f.Notes, fmt.Sprintf("a TTL of 1 means automatic at Cloudflare: %s %d seconds", count(r.automatic, "record has", "records have"), *r.automaticTTL()))
+		f.Notes = append(f.Notes, fmt.Sprintf("a TTL of 1 means automatic at Cloudflare: %s %d seconds", human.Count(r.automatic, "record has", "records have"), *r.automaticTTL()))
 	}
 	if n := bytes.Count(src.Text, []byte("cf-proxied:true")); n > 0 {
-		f.Notes = append(f.Notes, count(n, "record was behind Cloudflare's proxy and now points directly to its server", "records were behind Cloudflare's proxy and now point directly to their servers"))
+		f.Notes = append(f.Notes, human.Count(n, "record was behind Cloudflare's proxy and now points directly to its server", "records were behind Cloudflare's proxy and now point directly to their servers"))
 	}
 	soa := slices.IndexFunc(r.records, func(rec resource) bool { return rec.kind == "SOA" })
 	if f.Zone == "" {
@@ -163,13 +164,6 @@ func toUTF8(text []byte) (out []byte, example string) {
 		}
 	}
 	return out, "" // only no-break spaces
-}
-
-func count(n int, one, more string) string {
-	if n == 1 {
-		more = one
-	}
-	return fmt.Sprintf("%d %s", n, more)
 }
 
 // hintZone returns the hint "--zone NAME" for a zone file whose zone is unknown. It guesses NAME from the

@@ -3,6 +3,7 @@ package dns
 import (
 	"fmt"
 	"hash/crc32"
+	"slices"
 	"strings"
 	"time"
 
@@ -48,12 +49,9 @@ func (k *SigningKey) digest(zone string, kind uint8) string {
 
 // IsIn reports whether one of the parent's DS records is for this key. A registry may have chosen another digest.
 func (k *SigningKey) IsIn(zone string, records []string) bool {
-	for _, ds := range records {
-		if ds == k.DS(zone) || ds == k.digest(zone, dns.SHA1) || ds == k.digest(zone, dns.SHA384) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(records, func(ds string) bool {
+		return ds == k.DS(zone) || ds == k.digest(zone, dns.SHA1) || ds == k.digest(zone, dns.SHA384)
+	})
 }
 
 // SigningWeek returns a number that changes once a week, when the zone is to be signed again. Zones change at different

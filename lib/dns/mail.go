@@ -120,7 +120,7 @@ func (z *Zone) FollowMail(cluster *Defaults, d MailDomain) {
 	hosted := d
 	hosted.SendOnly = z.ForeignMailHost(cluster, d) != nil
 	for _, set := range z.MailRecords(cluster, hosted) {
-		own := lookupSet(z.Sets, set.Key())
+		own := z.Stored(set.Key())
 		switch {
 		case own == nil:
 		case !own.Follows && len(own.Data) == 0, identity(set.Data[0]) == dkim && len(own.Data) > 0:
@@ -207,7 +207,7 @@ func IsSPF(data string) bool { return identity(data) == spf }
 
 // Quote returns the data of a TXT record with some text.
 func Quote(text string) string {
-	return lists.Join(slices.Collect(slices.Chunk([]byte(text), longest)), " ", func(part []byte) string { return `"` + escape(string(part)) + `"` })
+	return lists.Join(chunks(text), " ", func(part string) string { return `"` + escape(part) + `"` })
 }
 
 // Unquote undoes Quote for text that needs no escapes.

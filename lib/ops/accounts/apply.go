@@ -144,8 +144,8 @@ func (x *Executor) keepMailRecords(r *reconcile.Request) error {
 		if zoneNamed(r.Want.Zones, zone.Name) == nil {
 			r.Want.Zones = append(r.Want.Zones, dns.Zone{Name: zone.Name, Imported: zone.Imported})
 		}
-		if wanted := zoneNamed(r.Want.Zones, zone.Name); setOf(zone, key) != nil && setOf(wanted, key) == nil {
-			wanted.Sets = append(wanted.Sets, *setOf(zone, key))
+		if wanted := zoneNamed(r.Want.Zones, zone.Name); zone.Stored(key) != nil && wanted.Stored(key) == nil {
+			wanted.Sets = append(wanted.Sets, *zone.Stored(key))
 		}
 	})
 }

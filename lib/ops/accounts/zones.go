@@ -137,10 +137,6 @@ func EachMailSet(ctx context.Context, server *local.Server, a *archive.Account, 
 	return nil
 }
 
-func setOf(zone *dns.Zone, key dns.Key) *dns.Set {
-	return lists.Find(zone.Sets, func(s dns.Set) bool { return s.Key() == key })
-}
-
 // adaptToMail adds a new mail domain to a zone, and reports whether that changes the administrator's records: an SPF
 // record has to allow this cluster, and a DKIM record for another key has to go. A set that the administrator's file
 // defines stays as it is, or the next run would change it back.
@@ -148,7 +144,7 @@ func adaptToMail(a *plan.Account, cluster *dns.Defaults, zone *dns.Zone, d dns.M
 	zone.Mail = append(zone.Mail, d)
 	texts := func(name string) []string {
 		key := dns.Key{Name: zone.Relative(name), Type: "TXT"}
-		if set := setOf(zone, key); set != nil && (a.Defines == nil || !a.Defines(zone.Name, key)) {
+		if set := zone.Stored(key); set != nil && (a.Defines == nil || !a.Defines(zone.Name, key)) {
 			return set.Data
 		}
 		return nil
