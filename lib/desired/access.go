@@ -6,12 +6,10 @@ import (
 
 	"iwx/lib/converge"
 	"iwx/lib/local"
-	"iwx/lib/site"
 	"iwx/lib/site/localhost"
 	"iwx/lib/site/sftp"
 	"iwx/lib/state"
 	"iwx/lib/sys/daemon"
-	"iwx/lib/sys/lists"
 )
 
 // addLocalhost has a server forward the sites' connections for localhost to the database server.
@@ -56,6 +54,6 @@ func (a passwordApplier) allow(ctx context.Context, allowed bool) error {
 	if err != nil {
 		return err
 	}
-	_, err = sftp.Put(ctx, a.Root, lists.Map(here, func(s state.SiteHere) site.Spec { return s.Spec })) // iwx-site check repeats its warning
+	_, err = sftp.Put(ctx, a.Root, state.Specs(here)) // iwx-site check repeats its warning
 	return err
 }

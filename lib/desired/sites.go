@@ -79,10 +79,7 @@ func (i *Inspector) inspect(ctx context.Context, r *site.Report, here []state.Si
 	if i.Done != nil {
 		r.Done = i.Done()
 	}
-	specs := make([]site.Spec, len(here))
-	for n := range here {
-		specs[n] = here[n].Spec
-	}
+	specs := state.Specs(here)
 	r.Sites, r.Digest, r.Access = len(specs), site.Digest(specs), site.AccessDigest(specs)
 	intent, err := i.Server.Store.SiteIntent(ctx)
 	if err != nil {

@@ -101,7 +101,7 @@ func RefreshUnits(ctx context.Context, server *local.Server) (refreshed int, err
 	for name, sites := range lists.Group(here, func(s state.SiteHere) string { return s.WebServer }) {
 		web, failed := vhost.Named(server.Root, name)
 		if failed == nil {
-			_, failed = unit.On(server.Root, web).Put(ctx, lists.Map(sites, func(s state.SiteHere) site.Spec { return s.Spec }))
+			_, failed = unit.On(server.Root, web).Put(ctx, state.Specs(sites))
 		}
 		err = errors.Join(err, failed)
 	}

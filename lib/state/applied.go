@@ -6,12 +6,18 @@ import (
 
 	"iwx/lib/queue"
 	"iwx/lib/site"
+	"iwx/lib/sys/lists"
 )
 
 // SiteHere is a site as it was last applied on this server.
 type SiteHere struct {
 	site.Spec
 	WebServer string // as in site.Order
+}
+
+// Specs returns the specs of a server's sites.
+func Specs(here []SiteHere) []site.Spec {
+	return lists.Map(here, func(s SiteHere) site.Spec { return s.Spec })
 }
 
 // SitesHere returns the sites that this server has, by domain.

@@ -223,6 +223,11 @@ func (c *SiteChange) ChangesMail() bool {
 	return len(c.MailDomains)+len(c.Addresses)+len(c.ChangedAddresses)+len(c.DeletedMail) > 0
 }
 
+// Spec returns the site with a domain, or nil if the change has none.
+func (c *SiteChange) Spec(domain string) *site.Spec {
+	return lists.Find(c.Specs, func(s site.Spec) bool { return s.Domain == domain })
+}
+
 // ChangeSites makes the change, queues its entries, and ends the intent. It returns the last entry. It
 // also updates the manager's own SitesHere, and removes certificates that no site uses any more. If
 // another site has one of the names, the error names that site.

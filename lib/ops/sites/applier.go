@@ -23,7 +23,6 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -79,7 +78,7 @@ func (a *applier) apply(ctx context.Context, specs []site.Spec, leftovers ...str
 	if err != nil {
 		return err
 	}
-	sites, logins := mergeSpecs(outlines, specs), mergeSpecs(specsOf(withKeys), specs)
+	sites, logins := mergeSpecs(outlines, specs), mergeSpecs(state.Specs(withKeys), specs)
 	remaining := slices.DeleteFunc(slices.Clone(specs), func(s site.Spec) bool { return s.Deleted })
 	site.MarkActive(remaining, sites)
 	site.MarkActive(logins, sites)
@@ -213,7 +212,7 @@ func (a *applier) lockOut(ctx context.Context, specs, sites []site.Spec) error {
 				if err != nil {
 					return err
 				}
-				gone = !slices.ContainsFunc(mergeSpecs(specsOf(withJobs), specs), func(s site.Spec) bool {
+				gone = !slices.ContainsFunc(mergeSpecs(state.Specs(withJobs), specs), func(s site.Spec) bool {
 					return !s.Deleted && s.UID == spec.UID && s.CreatedAt.Equal(spec.CreatedAt)
 				})
 			}
@@ -243,11 +242,6 @@ func (a *applier) lockOut(ctx context.Context, specs, sites []site.Spec) error {
 		}
 	}
 	return nil
-}
-
-// specsOf returns the specs of a server's sites.
-func specsOf(here []state.SiteHere) []site.Spec {
-	return lists.Map(here, func(s state.SiteHere) site.Spec { return s.Spec })
 }
 
 // domainsOf returns the domains of specs.

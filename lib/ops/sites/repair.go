@@ -7,6 +7,7 @@ import (
 
 	"iwx/lib/desired"
 	"iwx/lib/site"
+	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 )
 
@@ -47,7 +48,7 @@ func (e *Editor) Repair(ctx context.Context, homes bool) error {
 	if err != nil {
 		return err
 	}
-	specs := specsOf(here)
+	specs := state.Specs(here)
 	known := domainsOf(specs)
 	leftovers, err := e.applier.leftovers(func(domain string) bool { return known[domain] })
 	if err != nil {

@@ -166,7 +166,7 @@ func (v *importVerb) show(c *cli.Context, editor *sites.Editor, importer *vhosti
 			if list := cand.Content.Outside; len(list) > 0 {
 				note("symlinks that point outside the document root are copied unchanged: %s", human.JoinAtMost(list, most))
 			}
-			if rules := sitecheck.Ignored(specOf(ch, cand.Site.Domain), cand.Content.Settings); rules != nil {
+			if rules := sitecheck.Ignored(ch.Spec(cand.Site.Domain), cand.Content.Settings); rules != nil {
 				what, _ := sitecheck.NotClosed(cand.Name(), rules)
 				note("%s", what)
 			}
@@ -227,11 +227,6 @@ func showDifferences(c *cli.Context, chosen []*vhostimport.Candidate) error {
 		return c.Printf("\n")
 	}
 	return nil
-}
-
-// specOf returns the planned site with that domain.
-func specOf(ch *sites.Change, domain string) *site.Spec {
-	return lists.Find(ch.Specs, func(s site.Spec) bool { return s.Domain == domain })
 }
 
 // importTable returns the table of iwx-site import, with a row for each existing virtual host. Paths are

@@ -95,7 +95,7 @@ func (i *Importer) compare(p *plan.Plan, list []*Candidate) error {
 		return nil
 	}
 	i.editor.Warnf("%s: cannot compare its responses before and after: %s", cand.Subject(), oneLine(err))
-	i.findLost(cand, specOf(p, cand.Site.Domain), cand.Content.Access)
+	i.findLost(cand, p.Change.Spec(cand.Site.Domain), cand.Content.Access)
 	return nil
 }
 
@@ -238,7 +238,7 @@ func (i *Importer) planModel(p *plan.Plan, m *model) (*site.Spec, error) {
 	if !slices.ContainsFunc(m.oldAnswers, m.isOfSite) {
 		return nil, fault.New(fault.Failed, "%s %w from %s", i.editor.Web.Name, errNoPage, m.old)
 	}
-	spec := specOf(p, m.Site.Domain)
+	spec := p.Change.Spec(m.Site.Domain)
 	m.keepAnswers(i.Existing.Index(&m.Website), spec.VHost)
 	spec.Index, spec.NotFound, spec.Closed = m.request.Site.Index, m.request.Site.NotFound, m.request.Site.Closed
 	var err error
@@ -278,11 +278,6 @@ func (i *Importer) passwordFiles(list []*Candidate) []string {
 		info, err := os.Stat(file)
 		return err != nil || !info.Mode().IsRegular() || slices.ContainsFunc(list, func(cand *Candidate) bool { return host.Within(file, filepath.Clean(cand.Root)) })
 	})
-}
-
-// specOf returns the planned site with that domain.
-func specOf(p *plan.Plan, domain string) *site.Spec {
-	return lists.Find(p.Change.Specs, func(s site.Spec) bool { return s.Domain == domain })
 }
 
 // change returns the new virtual host of a site for the test web server. A new certificate is not installed
