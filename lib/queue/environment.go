@@ -46,10 +46,8 @@ func Environment(tool string, inherited []string, explicit ...string) (env []str
 }
 
 func searchDirs(env []string) (dirs []string) {
-	for _, kv := range env {
-		if path, found := strings.CutPrefix(kv, "PATH="); found {
-			dirs = filepath.SplitList(path)
-		}
+	for _, path := range lists.CutPrefix(env, "PATH=") {
+		dirs = filepath.SplitList(path)
 	}
 	return dirs
 }

@@ -175,10 +175,8 @@ func (c *Command) Push() *Push {
 
 // Corrected returns Push.Corrects from the environment of a push.
 func Corrected(env []string) (entries []uint64) {
-	for _, kv := range env {
-		if list, found := strings.CutPrefix(kv, correctsPrefix); found {
-			_ = json.Unmarshal([]byte(list), &entries) // Only Push.Command writes it.
-		}
+	for _, list := range lists.CutPrefix(env, correctsPrefix) {
+		_ = json.Unmarshal([]byte(list), &entries) // Only Push.Command writes it.
 	}
 	return entries
 }

@@ -6,6 +6,7 @@ import (
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // CacheRules are a site's changes to what the page cache ignores. Each rule is KIND:NAME, where the name may end in *,
@@ -85,16 +86,7 @@ func (r *CacheRules) check() error {
 }
 
 // Ignored returns the names of one kind that the site adds to the built-in list.
-func (r CacheRules) Ignored(kind string) []string { return namesOf(r.CacheIgnore, kind) }
+func (r CacheRules) Ignored(kind string) []string { return lists.CutPrefix(r.CacheIgnore, kind+":") }
 
 // Kept returns the names of one kind that the site exempts from it.
-func (r CacheRules) Kept(kind string) []string { return namesOf(r.CacheKeep, kind) }
-
-func namesOf(rules []string, kind string) (names []string) {
-	for _, rule := range rules {
-		if name, is := strings.CutPrefix(rule, kind+":"); is {
-			names = append(names, name)
-		}
-	}
-	return names
-}
+func (r CacheRules) Kept(kind string) []string { return lists.CutPrefix(r.CacheKeep, kind+":") }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Lacks says what a snapshot is missing, by the domain of a site or of mailboxes.
@@ -54,11 +55,9 @@ func (l Lacks) tags() (tags []string) {
 // Lacks returns what the snapshot is missing. Unlike Partial, that concerns single sites or mail domains.
 func (s Snapshot) Lacks() Lacks {
 	l := Lacks{}
-	for _, tag := range s.Tags {
-		if rest, is := strings.CutPrefix(tag, lackTag); is {
-			domain, what, _ := strings.Cut(rest, ":")
-			l[domain], _ = url.QueryUnescape(what) // tags has escaped it.
-		}
+	for _, rest := range lists.CutPrefix(s.Tags, lackTag) {
+		domain, what, _ := strings.Cut(rest, ":")
+		l[domain], _ = url.QueryUnescape(what) // tags has escaped it.
 	}
 	return l
 }

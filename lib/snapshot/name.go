@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // nameTag begins the tags that hold the names of a snapshot.
@@ -19,14 +20,7 @@ var (
 )
 
 // Names returns the names under which the snapshot is kept. It does not expire while it has one.
-func (s Snapshot) Names() (names []string) {
-	for _, tag := range s.Tags {
-		if name, is := strings.CutPrefix(tag, nameTag); is {
-			names = append(names, name)
-		}
-	}
-	return names
-}
+func (s Snapshot) Names() []string { return lists.CutPrefix(s.Tags, nameTag) }
 
 // CheckName fails unless a snapshot can get the name. others are the remaining snapshots.
 func CheckName(name string, others []Snapshot, now time.Time) error {

@@ -61,6 +61,16 @@ func Join[T any](list []T, separator string, text func(T) string) string {
 	return strings.Join(Map(list, text), separator)
 }
 
+// CutPrefix returns the rest of each text that begins with prefix, in order. It returns nil if there are none.
+func CutPrefix(list []string, prefix string) (rests []string) {
+	for _, text := range list {
+		if rest, found := strings.CutPrefix(text, prefix); found {
+			rests = append(rests, rest)
+		}
+	}
+	return rests
+}
+
 // Unique returns the distinct elements, sorted.
 func Unique[S ~[]T, T cmp.Ordered](list S) S {
 	list = slices.Clone(list)

@@ -55,3 +55,13 @@ func TestSet(t *testing.T) {
 		t.Error("the set of an empty list is nil, so nothing can be added to it")
 	}
 }
+
+func TestCutPrefix(t *testing.T) {
+	list := []string{"name:b", "other:name:c", "name:", "name:a"}
+	if got := CutPrefix(list, "name:"); !slices.Equal(got, []string{"b", "", "a"}) {
+		t.Errorf("got %q", got)
+	}
+	if got := CutPrefix(list, "tag:"); got != nil {
+		t.Errorf("without a match: got %q, want nil", got)
+	}
+}
