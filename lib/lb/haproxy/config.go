@@ -138,11 +138,4 @@ func parseConfig(text string) lb.Table {
 }
 
 // markOf returns the mark in a configuration, "" if it has none.
-func markOf(text string) string {
-	for line := range strings.Lines(text) {
-		if mark, found := strings.CutPrefix(line, markWord); found {
-			return strings.TrimSpace(mark)
-		}
-	}
-	return ""
-}
+func markOf(text string) string { return lineAfter(text, markWord) }

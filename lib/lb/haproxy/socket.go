@@ -89,9 +89,12 @@ func answerError(command, answer string, good []string) error {
 }
 
 // infoField returns the value of a "name: value" line of show info.
-func infoField(text, name string) string {
+func infoField(text, name string) string { return lineAfter(text, name+": ") }
+
+// lineAfter returns the rest of the first line that begins with prefix, "" if there is none.
+func lineAfter(text, prefix string) string {
 	for line := range strings.Lines(text) {
-		if value, found := strings.CutPrefix(line, name+": "); found {
+		if value, found := strings.CutPrefix(line, prefix); found {
 			return strings.TrimSpace(value)
 		}
 	}

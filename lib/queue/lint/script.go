@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/queue"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 
 	"mvdan.cc/sh/v3/syntax"
 )
@@ -308,12 +309,10 @@ func (w *walker) call(n *syntax.CallExpr, here simple) {
 }
 
 // word returns a word without its quotes; expansions stay as written.
-func (w *walker) word(word *syntax.Word) string {
-	var b strings.Builder
-	for _, part := range word.Parts {
-		b.WriteString(w.part(part, false))
-	}
-	return b.String()
+func (w *walker) word(word *syntax.Word) string { return w.parts(word.Parts, false) }
+
+func (w *walker) parts(parts []syntax.WordPart, quoted bool) string {
+	return lists.Join(parts, "", func(part syntax.WordPart) string { return w.part(part, quoted) })
 }
 
 // backslash matches a character that a backslash quotes.
@@ -330,11 +329,7 @@ func (w *walker) part(part syntax.WordPart, quoted bool) string {
 	case *syntax.SglQuoted:
 		return p.Value
 	case *syntax.DblQuoted:
-		var b strings.Builder
-		for _, inside := range p.Parts {
-			b.WriteString(w.part(inside, true))
-		}
-		return b.String()
+		return w.parts(p.Parts, true)
 	}
 	return w.source(part)
 }

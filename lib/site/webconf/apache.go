@@ -108,16 +108,8 @@ func (c *config) expandMacro(d directive, depth int) ([]directive, error) {
 	if err != nil {
 		return nil, nil
 	}
-	setLine(list, d.line)
+	eachDirective(list, func(expanded *directive) { expanded.line = d.line })
 	return c.resolve(list, d.file, depth)
-}
-
-// setLine sets the line of directives, also of those in sections.
-func setLine(list []directive, line int) {
-	for i := range list {
-		list[i].line = line
-		setLine(list[i].body, line)
-	}
 }
 
 // apacheDirective parses a line of Apache's configuration, and splits it into words as ap_getword_conf does.

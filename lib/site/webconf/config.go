@@ -130,7 +130,7 @@ func (c *config) resolve(list []directive, path string, depth int) (resolved []d
 			replacement, err = c.expandMacro(d, depth+1)
 		case isCondition:
 			if replacement, err = c.resolve(d.body, path, depth); d.conditional {
-				markConditional(replacement)
+				eachDirective(replacement, func(inner *directive) { inner.conditional = true })
 			}
 		default:
 			replacement[0].body, err = c.resolve(d.body, path, depth)
@@ -141,14 +141,6 @@ func (c *config) resolve(list []directive, path string, depth int) (resolved []d
 		resolved = append(resolved, replacement...)
 	}
 	return resolved, nil
-}
-
-// markConditional marks directives that depend on a module or version.
-func markConditional(list []directive) {
-	for i := range list {
-		list[i].conditional = true
-		markConditional(list[i].body)
-	}
 }
 
 // include returns the directives of the files that an include directive names. It ignores missing files,
