@@ -1,7 +1,6 @@
 package attempt
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -96,15 +95,9 @@ func (p *shimProcess) fork(program string) error {
 // pass gives an idle shim the attempt in dir, whose file is locked, and for a Stream its pipes. It fails if the shim has
 // ended.
 func (p *shimProcess) pass(dir string, locked *os.File, pipes ...int) error {
-	raw, err := p.socket.SyscallConn()
-	if err != nil {
-		return err
-	}
-	var failed error
-	err = raw.Control(func(fd uintptr) {
-		failed = unix.Sendmsg(int(fd), []byte(dir), unix.UnixRights(append([]int{int(locked.Fd())}, pipes...)...), nil, unix.MSG_NOSIGNAL)
+	return sockets.Control(p.socket, func(fd int) error {
+		return unix.Sendmsg(fd, []byte(dir), unix.UnixRights(append([]int{int(locked.Fd())}, pipes...)...), nil, unix.MSG_NOSIGNAL)
 	})
-	return cmp.Or(err, failed)
 }
 
 // awaitIdle waits until the shim has ended its attempt. It returns false if the shim has ended too.

@@ -6,6 +6,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"iwx/lib/sys/sockets"
 )
 
 // storedName is the name under which systemd keeps the sockets; see FDSTORE in sd_notify(3).
@@ -21,9 +23,7 @@ func (s *Supervisor) storeSockets() {
 			fds = append(fds, int(svc.socket.Fd()))
 		}
 		if conn, is := svc.chunked.(syscall.Conn); is {
-			if raw, err := conn.SyscallConn(); err == nil {
-				_ = raw.Control(func(fd uintptr) { fds = append(fds, int(fd)) }) // It fails only if the socket is closed.
-			}
+			_ = sockets.Control(conn, func(fd int) error { fds = append(fds, fd); return nil }) // It fails only if the socket is closed.
 		}
 	}
 	for some := range slices.Chunk(fds, perMessage) {

@@ -21,6 +21,7 @@ import (
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
@@ -123,12 +124,8 @@ func (s *Supervisor) AdoptJobs(ctx context.Context) error {
 		return nil
 	}
 	return s.accept(ctx, s.SiteJobs, 0o666, func() {}, func(conn *net.UnixConn) error {
-		raw, err := conn.SyscallConn()
+		peer, err := sockets.PeerProcess(conn)
 		if err != nil {
-			return err
-		}
-		var peer *unix.Ucred
-		if err := raw.Control(func(fd uintptr) { peer, _ = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); err != nil || peer == nil {
 			return err
 		}
 		var stat unix.Stat_t // the process may have exited, and its PID may be another's by now
