@@ -178,7 +178,7 @@ func (d *daemonBase) newRunner() (closingRunner, error) {
 		return nil, err
 	}
 	shim := filepath.Join(libexec, "iwx-attempt")
-	if host.SystemdRunning() && !d.Sandboxed() {
+	if d.HasSystemd() {
 		return attempt.NewUnit(d.Attempts, shim, systemd.NewTransient())
 	}
 	return attempt.NewChild(d.Attempts, shim)

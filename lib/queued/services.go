@@ -90,7 +90,7 @@ func (d *daemonBase) newStreamer() (*attempt.Streamer, error) {
 		return nil, err
 	}
 	var units attempt.Units
-	if host.SystemdRunning() && !d.Sandboxed() {
+	if d.HasSystemd() {
 		units = systemd.NewTransient()
 	}
 	return attempt.NewStreamer(filepath.Join(d.Run, "exec"), filepath.Join(libexec, "iwx-attempt"), units)

@@ -53,7 +53,7 @@ var _ lb.Engine = (*Engine)(nil)
 func New(paths host.Paths) *Engine {
 	l := layoutAt(paths)
 	e := &Engine{layout: l, stats: commandSocket(l.stats), master: master{commandSocket(l.master)}, maps: map[string]string{}}
-	if paths.Sandboxed() || !host.SystemdRunning() {
+	if !paths.HasSystemd() {
 		e.runner = backgroundLauncher{l, e.master}
 	} else {
 		e.runner = unitLauncher{e.master, new(wait.Calls)}

@@ -164,7 +164,7 @@ func (s *Supervisor) Run(ctx context.Context) error {
 	case <-s.listens:
 	}
 	runAPI := s.unit
-	if s.Server.Sandboxed() || !host.SystemdRunning() {
+	if !s.Server.HasSystemd() {
 		runAPI = func(ctx context.Context) error {
 			dir, err := host.LibexecDir()
 			if err != nil {

@@ -43,7 +43,7 @@ type Setup struct {
 // EndUnit disables a unit and stops it. Without systemd, and with a root directory of its own, it does
 // nothing.
 func (s *Setup) EndUnit(ctx context.Context, name string) error {
-	if s.Sandboxed() || !host.SystemdRunning() {
+	if !s.HasSystemd() {
 		return nil
 	}
 	if name == s.OwnUnit {

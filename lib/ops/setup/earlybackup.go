@@ -9,7 +9,6 @@ import (
 
 	"iwx/lib/local"
 	"iwx/lib/sys/daemon"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
@@ -27,7 +26,7 @@ type EarlyBackup struct {
 func (b *EarlyBackup) Run(ctx context.Context) error {
 	const every, afterFailure = time.Minute, 15 * time.Minute
 	pause, known := every, b.passwordFiles()
-	for !b.Server.Sandboxed() && host.SystemdRunning() {
+	for b.Server.HasSystemd() {
 		if _, err := wait.For(ctx, b.Due, pause); err != nil {
 			break
 		}

@@ -63,8 +63,6 @@ const (
 // Applier is the converge.Applier of Kind.
 type Applier struct{ host.Paths }
 
-func (a Applier) hasSystemd() bool { return !a.Sandboxed() && host.SystemdRunning() }
-
 // files returns the path and the text of each file for an item. The Forwarder's comes first: PHP needs it to work.
 func (a Applier) files(item converge.Item) (server string, files [][2]string, err error) {
 	err = item.Decode(&server)
@@ -81,7 +79,7 @@ func (a Applier) Check(ctx context.Context, item converge.Item) (change string, 
 	}
 	// Connecting would not do as a test: the database server counts aborted connections against this host.
 	applied := a.runningPID() != 0
-	if a.hasSystemd() {
+	if a.HasSystemd() {
 		applied, err = systemd.IsActive(ctx, socketUnit)
 	}
 	for _, file := range files {
@@ -103,7 +101,7 @@ func (a Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err := errors.Join(atomicfile.MkdirAll(a.Localhost, 0o755), os.Chmod(a.Localhost, 0o755)); err != nil {
 		return err
 	}
-	if a.hasSystemd() {
+	if a.HasSystemd() {
 		err = systemd.KeepRunning(ctx, socketUnit)
 	} else if a.runningPID() == 0 {
 		err = a.start()
@@ -119,7 +117,7 @@ func (a Applier) Apply(ctx context.Context, item converge.Item) error {
 // Remove implements converge.Applier.
 func (a Applier) Remove(ctx context.Context, _ converge.Item) error {
 	err := os.RemoveAll(a.Localhost)
-	if a.hasSystemd() {
+	if a.HasSystemd() {
 		return errors.Join(err, systemd.DisableNow(ctx, socketUnit, serviceUnit))
 	}
 	if pid := a.runningPID(); pid != 0 {

@@ -84,9 +84,6 @@ func (u Units) WhyStopped() string {
 	return Daemon + " is not running"
 }
 
-// HasSystemd reports whether systemd runs the daemon, and enforces the limits.
-func (u Units) HasSystemd() bool { return !u.Sandboxed() && host.SystemdRunning() }
-
 // StartDaemon starts the daemon unless it runs, and waits until it listens. With systemd, it also enables it.
 func (u Units) StartDaemon(ctx context.Context) error {
 	if u.DaemonRuns() {

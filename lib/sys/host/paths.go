@@ -160,6 +160,9 @@ func (p Paths) SiteSocket(service string) string { return filepath.Join(p.SiteRu
 // server has its own identity and addresses, and changes nothing outside of that directory.
 func (p Paths) Sandboxed() bool { return p.Root != "" }
 
+// HasSystemd reports whether systemd runs the units of this server, which it never does for a sandboxed one.
+func (p Paths) HasSystemd() bool { return !p.Sandboxed() && SystemdRunning() }
+
 // Within reports whether a clean absolute path is dir or lies below it.
 func Within(path, dir string) bool {
 	return path == dir || strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")

@@ -206,7 +206,7 @@ func errNoSystemd() error {
 
 // Start stores a plan, and starts the unit that calls Run.
 func Start(ctx context.Context, s *local.Server, p *Plan) error {
-	if s.Sandboxed() || !host.SystemdRunning() {
+	if !s.HasSystemd() {
 		return errNoSystemd()
 	}
 	if err := checkIdle(s); err != nil {

@@ -12,7 +12,6 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
@@ -86,7 +85,7 @@ func underWay(n *cluster.Node, databases bool) string {
 
 // lacksBackup reports whether the standby is still to get the backup that the manager's daemon makes for it.
 func lacksBackup(ctx context.Context, s *local.Server, n *cluster.Node) bool {
-	if s.Sandboxed() || !host.SystemdRunning() || s.Config.Backup.Keep == 0 {
+	if !s.HasSystemd() || s.Config.Backup.Keep == 0 {
 		return false
 	}
 	due, err := s.Store.NeedsBackup(ctx, s.Now())
