@@ -186,7 +186,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 	defer m.served.Close()
 	m.worker = m.watchdog.Worker("watch", stuckAfter)
 	m.log.Info("serving the cluster", "version", suite.Version, "cluster", m.Identity.ClusterName, "address", m.Identity.Manager)
-	m.showStatus(ctx)
+	m.showStatus()
 	if err := m.served.Write(m.rules.Head()); err != nil {
 		return err
 	}
@@ -267,13 +267,13 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 
 // applyChange brings the daemon up to date after a change of the state.
 func (m *managerDaemon) applyChange(ctx context.Context) error {
-	m.showStatus(ctx)
+	m.showStatus()
 	m.renewer.Changed.Set()
 	return errors.Join(m.served.Write(m.rules.Head()), m.finishMove(ctx), m.profiles.UpdateOwn(ctx), m.certificate.Reload(ctx))
 }
 
 // showStatus sets the line that systemctl status shows.
-func (m *managerDaemon) showStatus(ctx context.Context) {
+func (m *managerDaemon) showStatus() {
 	text := fmt.Sprintf("manager of %s: %s, %s", m.Identity.ClusterName,
 		human.Count(len(m.rules.Members()), "node", "nodes"), human.Count(m.rules.Head().Seq, "record", "records"))
 	if text != m.status {

@@ -44,7 +44,7 @@ import (
 type nodeDaemon struct {
 	*daemonBase
 	client    *api.Client
-	runner    closingRunner
+	runner    *attempt.Shims
 	replayer  *replay.Replayer
 	fetcher   *replay.Fetcher
 	reporter  *replay.Reporter
@@ -61,12 +61,6 @@ type nodeDaemon struct {
 	copier    *mirror.Copier
 	sentry    *sentry.Sentry
 	serving   bool // false with --once, which opens no channel
-}
-
-// closingRunner runs commands, and has to be closed.
-type closingRunner interface {
-	attempt.Runner
-	io.Closer
 }
 
 // asNode returns the daemon of a node. The caller closes its runner.
@@ -172,7 +166,7 @@ func (n *nodeDaemon) extend(s *cluster.Status) {
 // newRunner returns the runner of commands: as units if systemd is PID 1, else as children of this
 // process. A server with a root directory of its own uses children too, since other servers on the
 // machine have entries with the same numbers.
-func (d *daemonBase) newRunner() (closingRunner, error) {
+func (d *daemonBase) newRunner() (*attempt.Shims, error) {
 	libexec, err := host.LibexecDir()
 	if err != nil {
 		return nil, err

@@ -119,8 +119,7 @@ func (c Copier) Apply(ctx context.Context, item converge.Item) error {
 			return err
 		}
 	}
-	_, err = c.Shelf.Rotate(want.Keep, latest, c.Now())
-	return err
+	return c.Shelf.Rotate(want.Keep, latest, c.Now())
 }
 
 // Remove implements converge.Applier: it deletes the copies.

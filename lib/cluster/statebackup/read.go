@@ -25,15 +25,11 @@ const magic = "age-encryption.org/v1\n"
 // Opened is a backup that was decrypted and verified as a whole.
 type Opened struct {
 	Manifest Manifest
-	Dir      string // 0700, holds the files of the manifest under their names
+	Dir      string // 0700, holds the files of the manifest under their names; they include keys, so the caller removes it
 }
 
 // Path returns where a file of the backup lies.
 func (o *Opened) Path(name string) string { return filepath.Join(o.Dir, filepath.FromSlash(name)) }
-
-// Remove deletes the decrypted files. They are the keys of the cluster, so do
-// not leave them behind. Repeating it is safe.
-func (o *Opened) Remove() error { return os.RemoveAll(o.Dir) }
 
 // Opens reports whether a key decrypts the beginning of the backup in a file.
 func Opens(path, identity string) bool {

@@ -99,21 +99,17 @@ func (s Shelf) List(now time.Time) ([]Kept, error) {
 // Rotate removes all but the keep newest backups. latest counts as the newest, whatever time
 // its name has: call Rotate when that backup is complete and on the disk. It also removes the
 // temporary files of killed writers, so nobody else may write to the shelf.
-func (s Shelf) Rotate(keep int, latest string, now time.Time) (removed []string, err error) {
+func (s Shelf) Rotate(keep int, latest string, now time.Time) error {
 	list, err := s.List(now)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	list = slices.DeleteFunc(list, func(k Kept) bool { return k.Name == latest })
 	var failed []error
 	for _, k := range list[min(len(list), max(keep-1, 0)):] {
-		if err := atomicfile.Remove(s.Path(k.Name)); err != nil {
-			failed = append(failed, err)
-			continue
-		}
-		removed = append(removed, k.Name)
+		failed = append(failed, atomicfile.Remove(s.Path(k.Name)))
 	}
-	return removed, errors.Join(append(failed, s.sweep())...)
+	return errors.Join(append(failed, s.sweep())...)
 }
 
 // sweep removes the temporary files (.NAME.*.tmp) that killed writers of backups have left.

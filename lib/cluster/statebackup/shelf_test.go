@@ -73,7 +73,7 @@ func TestRotate(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			s := shelf(t, tt.days...)
 			put(t, s, "."+s.Name(noon)+".123.tmp") // left by a killed writer
-			if _, err := s.Rotate(tt.keep, s.Name(noon.AddDate(0, 0, -tt.latest)), noon); err != nil {
+			if err := s.Rotate(tt.keep, s.Name(noon.AddDate(0, 0, -tt.latest)), noon); err != nil {
 				t.Fatal(err)
 			}
 			want := others()

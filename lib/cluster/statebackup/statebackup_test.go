@@ -136,11 +136,11 @@ func TestRoundTrip(t *testing.T) {
 	if !reflect.DeepEqual(opened.Manifest, want) {
 		t.Errorf("manifest %+v, want %+v", opened.Manifest, want)
 	}
-	if err := errors.Join(opened.Remove(), opened.Remove()); err != nil {
+	if err := os.RemoveAll(opened.Dir); err != nil {
 		t.Error(err)
 	}
 	if left, _ := os.ReadDir(parent); len(left) != 0 {
-		t.Errorf("left after Remove: %v", left)
+		t.Errorf("left outside the directory: %v", left)
 	}
 }
 

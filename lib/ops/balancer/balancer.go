@@ -86,7 +86,7 @@ type wanted struct {
 // the reconciler, the control socket and their helpers side by side. The server must be the manager. Run sets
 // level, the level of log, from the settings.
 func Run(c context.Context, s *local.Server, log *slog.Logger, level *slog.LevelVar) error {
-	b, err := begin(c, s, log, level)
+	b, err := begin(s, log, level)
 	if err != nil {
 		return err
 	}
@@ -171,7 +171,7 @@ func CheckStopped(ctx context.Context, s *local.Server, except ...uint16) error 
 
 // begin creates the daemon with its logger, checker and reconciler, and takes the lock that keeps a second
 // daemon from starting. The caller has to call end.
-func begin(ctx context.Context, s *local.Server, log *slog.Logger, level *slog.LevelVar) (*balancer, error) {
+func begin(s *local.Server, log *slog.Logger, level *slog.LevelVar) (*balancer, error) {
 	b := &balancer{Server: s, level: level, dirty: wait.NewSignal(), pulses: map[string]timedPulse{}}
 	b.panics = panics.NewCounter(s.Panics, "iwx-lb", s.Now) // the name of the unit
 	b.log = b.panics.Logger(log)

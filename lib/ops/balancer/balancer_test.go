@@ -83,7 +83,7 @@ func TestDaemonOutlivesPanics(t *testing.T) {
 	var log bytes.Buffer
 	c, s, cancel := server(t, &log)
 	defer cancel()
-	b, err := begin(c, s, daemon.NewLogger(c.Tool, c.LogStream(), slog.LevelInfo, c.Getenv), &slog.LevelVar{})
+	b, err := begin(s, daemon.NewLogger(c.Tool, c.LogStream(), slog.LevelInfo, c.Getenv), &slog.LevelVar{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -51,7 +51,7 @@ type endpoint struct {
 
 // newEndpoint returns the HTTPS endpoint for the metrics, with the token and the client CA that the settings
 // name. It fails if they name neither.
-func newEndpoint(ctx context.Context, server *local.Server, registry *prometheus.Registry, log *slog.Logger) (*endpoint, error) {
+func newEndpoint(server *local.Server, registry *prometheus.Registry, log *slog.Logger) (*endpoint, error) {
 	settings, keys := server.Config.Metrics, pki.Store{Dir: server.PKI}
 	if settings.Token == "" && settings.ClientCA == "" {
 		return nil, fault.Hint(fault.New(fault.Config, "metrics.listen is set in %s without metrics.token or metrics.client_ca: anyone could read the metrics", server.Paths.Config), "man iwx-metrics")

@@ -52,7 +52,7 @@ func Serve(c context.Context, server *local.Server, log *slog.Logger) error {
 		members = append(members, daemon.Member{Name: "textfile", Run: func(ctx context.Context) error { return write(ctx, log, registry, path) }})
 	}
 	if settings.Listen != "" {
-		api, err := newEndpoint(c, server, registry, log)
+		api, err := newEndpoint(server, registry, log)
 		if err != nil {
 			return fault.WithCode(err, fault.Config)
 		}

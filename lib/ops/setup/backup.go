@@ -123,8 +123,7 @@ func (here *Host) BackUpDaily() error {
 		return err
 	}
 	here.Poke()
-	_, err = shelf.Rotate(config.Backup.Keep, name, here.Now())
-	return err
+	return shelf.Rotate(config.Backup.Keep, name, here.Now())
 }
 
 // Backup is the content of a backup, ready for statebackup.Write.

@@ -47,7 +47,7 @@ type applier struct {
 // newApplier returns the applier of this server. web names its web server, "" where
 // nothing serves sites. If this process is killed, the programs that it runs hold the lock
 // until they have ended, so that no other process undoes what they still do.
-func newApplier(ctx context.Context, server *local.Server, web string, lock *os.File) (a *applier, err error) {
+func newApplier(server *local.Server, web string, lock *os.File) (a *applier, err error) {
 	first, last := server.Config.Site.UIDs()
 	a = &applier{
 		accounts:     account.Accounts{Root: server.Root, Lock: lock, UIDs: site.UIDs{First: first, Last: last}},

@@ -95,7 +95,7 @@ func open(ctx context.Context, server *local.Server, lock *os.File) (*Editor, er
 		return nil, err
 	}
 	editor := &Editor{Server: server, webName: name, lock: lock, slow: server.AnnounceIfSlow}
-	if editor.applier, err = newApplier(ctx, server, name, lock); err != nil {
+	if editor.applier, err = newApplier(server, name, lock); err != nil {
 		return nil, err
 	}
 	editor.Web, editor.applier.fetch, editor.applier.homes = editor.applier.web, server.Store.SiteCertificate, editor.makeHomes

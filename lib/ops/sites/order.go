@@ -61,7 +61,7 @@ type laterOrders struct {
 // skips sites that a queued order will change again. If the web server would refuse the certificate of a
 // site, it applies the other sites and then fails.
 func (a *orderRun) run(c context.Context, order *site.Order, lock *os.File) (err error) {
-	if a.applier, err = newApplier(c, a.Server, order.WebServer, lock); err != nil {
+	if a.applier, err = newApplier(a.Server, order.WebServer, lock); err != nil {
 		return err
 	}
 	a.applier.accounts.UIDs = cmp.Or(order.UIDs, a.applier.accounts.UIDs) // the manager's settings count

@@ -163,7 +163,7 @@ func (e *Enabling) Run(limit time.Duration) (err error) {
 // an entry that adds something.
 func (e *Enabling) queue() (seq uint64, targets queue.Targets, err error) {
 	ctx, s := e.ctx, e.server
-	command := installCommand(ctx, s, append([]string{"--standby-too=" + strings.Join(e.Manager, ",")}, e.All...))
+	command := installCommand(s, append([]string{"--standby-too=" + strings.Join(e.Manager, ",")}, e.All...))
 	command.Env = []string{featuresVariable + strings.Join(e.Enabled, " ")}
 	targets = queue.Targets{Scope: queue.ScopeBaseline}
 	if !e.isNew {
@@ -216,10 +216,10 @@ func QueueForStandby(ctx context.Context, s *local.Server, node string) (seq uin
 
 // QueueFor queues the installation of programs on the node with an ID.
 func QueueFor(ctx context.Context, s *local.Server, node string, programs []string) (seq uint64, err error) {
-	return appendEntry(ctx, s, installCommand(ctx, s, programs), queue.Nodes(node))
+	return appendEntry(ctx, s, installCommand(s, programs), queue.Nodes(node))
 }
 
-func installCommand(ctx context.Context, s *local.Server, args []string) *queue.Command {
+func installCommand(s *local.Server, args []string) *queue.Command {
 	return &queue.Command{
 		Argv: append([]string{"iwx-cluster-setup", "install"}, args...), Dir: "/", Umask: 0o022, Rerun: true,
 		Timeout: s.Config.Queue.Timeout, QueuedAt: s.Now(), QueuedBy: s.Operator(),
