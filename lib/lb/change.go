@@ -129,20 +129,21 @@ func (s *Setup) Validate(p *Policy, servers []Server) error {
 		faults = append(faults, fault.Hint(fault.New(fault.Usage, "%s: unknown fallback %q", p, p.Fallback), "%s --fallback manager, all or reject", command))
 	}
 	faults = append(faults, ability.validate(p, command, "or switch the engine: iwx-lb engine haproxy"))
+	byID := lists.ByKey(servers, func(s Server) string { return s.ID })
 	// Report only the first wrong weight, and the first unknown server.
 	for _, id := range slices.Sorted(maps.Keys(p.Weights)) {
 		weight := p.Weights[id]
-		name, exists := nameOf(id, servers)
+		server, exists := byID[id]
 		var wrong error
 		switch {
 		case !exists:
 			wrong = noServer(p, id, "--weight", servers)
 		case weight < 0 || weight > MaxWeight:
-			wrong = fault.Hint(fault.New(fault.Usage, "%s: weight %d of %s is out of range 0..%d", p, weight, name, MaxWeight),
-				"%s --weight %s=%d", command, name, DefaultWeight)
+			wrong = fault.Hint(fault.New(fault.Usage, "%s: weight %d of %s is out of range 0..%d", p, weight, server.Name, MaxWeight),
+				"%s --weight %s=%d", command, server.Name, DefaultWeight)
 		case !p.HasMember(id):
-			wrong = fault.Hint(fault.New(fault.Usage, "%s: %s has a weight but is not one of the policy's servers", p, name),
-				"%s --weight %s=%d", command, name, DefaultWeight)
+			wrong = fault.Hint(fault.New(fault.Usage, "%s: %s has a weight but is not one of the policy's servers", p, server.Name),
+				"%s --weight %s=%d", command, server.Name, DefaultWeight)
 		}
 		if wrong != nil {
 			faults = append(faults, wrong)
@@ -150,7 +151,7 @@ func (s *Setup) Validate(p *Policy, servers []Server) error {
 		}
 	}
 	for _, id := range p.Only {
-		if _, exists := nameOf(id, servers); !exists {
+		if _, exists := byID[id]; !exists {
 			faults = append(faults, noServer(p, id, "--only", servers))
 			break
 		}
@@ -199,13 +200,4 @@ func (a *Ability) validate(p *Policy, command, next string) error {
 func noServer(p *Policy, id, flag string, servers []Server) error {
 	names := lists.Map(servers, func(s Server) string { return s.Name })
 	return fault.Hint(fault.New(fault.Usage, "%s: %s %s is not a server in this cluster", p, flag, id), "the servers are %s", joinWithAnd(names))
-}
-
-func nameOf(id string, servers []Server) (name string, exists bool) {
-	for i := range servers {
-		if servers[i].ID == id {
-			return servers[i].Name, true
-		}
-	}
-	return "", false
 }

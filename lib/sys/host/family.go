@@ -215,11 +215,8 @@ func WebServers() (names []string) {
 }
 
 // PHPFiles returns patterns of the files that every installed version has.
-func (f *Family) PHPFiles() (patterns []string) {
-	for _, p := range f.PHP {
-		patterns = append(patterns, p.Of("*").Program)
-	}
-	return patterns
+func (f *Family) PHPFiles() []string {
+	return lists.Map(f.PHP, func(p PHP) string { return p.Of("*").Program })
 }
 
 // Versioned reports whether the paths are those of a version. If not, the distribution has only one.

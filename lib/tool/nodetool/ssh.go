@@ -2,7 +2,6 @@ package nodetool
 
 import (
 	"cmp"
-	"slices"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
@@ -12,6 +11,7 @@ import (
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // addOverSSH installs iwx and the programs of the enabled features on another server, has it join, and waits until it
@@ -78,10 +78,7 @@ func (v *addVerb) addOverSSH(c *cli.Context, server *local.Server) error {
 // member returns the member that has the name, or nil.
 func (v *addVerb) member(c *cli.Context, server *local.Server) (*cluster.Node, error) {
 	members, err := server.Store.Members(c)
-	if i := slices.IndexFunc(members, func(n cluster.Node) bool { return n.Name == v.Name && n.Membership == cluster.Member }); i >= 0 {
-		return &members[i], nil
-	}
-	return nil, err
+	return lists.Find(members, func(n cluster.Node) bool { return n.Name == v.Name && n.Membership == cluster.Member }), err
 }
 
 // awaitBaseline waits until the new node has replayed everything that was queued for it.

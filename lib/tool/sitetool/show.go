@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"path"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -219,9 +218,5 @@ type nodeStates []nodeState
 
 // String returns "web1:done,web2:halted".
 func (l nodeStates) String() string {
-	words := make([]string, len(l))
-	for i, p := range l {
-		words[i] = p.Node + ":" + p.State
-	}
-	return strings.Join(words, ",")
+	return lists.Join(l, ",", func(p nodeState) string { return p.Node + ":" + p.State })
 }

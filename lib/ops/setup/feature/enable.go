@@ -19,6 +19,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/suite"
 )
 
@@ -104,7 +105,7 @@ func (e *Enabling) Plan() ([]string, error) {
 	}
 	who := "nodes that join later"
 	if len(e.nodes) > 0 {
-		who = human.JoinAtMost(nodeNames(e.nodes), 5) + " and " + who
+		who = human.JoinAtMost(lists.Map(e.nodes, func(n cluster.Node) string { return n.Name }), 5) + " and " + who
 	}
 	return append(lines,
 		fmt.Sprintf("set up what is missing on %s: %s", who, strings.Join(e.All, " ")),

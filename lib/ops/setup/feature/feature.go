@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 
-	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/site/vhost"
@@ -190,12 +189,4 @@ func EnabledNeeds(ctx context.Context, s *local.Server) (Needs, error) {
 		return Needs{}, err
 	}
 	return NeedsOf(ctx, s, features)
-}
-
-// nodeNames returns the names of nodes.
-func nodeNames(nodes []cluster.Node) (names []string) {
-	for i := range nodes {
-		names = append(names, nodes[i].Name)
-	}
-	return names
 }
