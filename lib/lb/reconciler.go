@@ -66,21 +66,14 @@ func (r *Reconciler) Wake() { r.wake.Set() }
 // Run reconciles until ctx is done, and calls alive before and after every pass. The engine
 // keeps what it has.
 func (r *Reconciler) Run(ctx context.Context, alive func()) error {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	for {
-		woken := false
-		select {
-		case <-ctx.Done():
+	for pause := time.Duration(0); ; {
+		woken, err := wait.For(ctx, r.wake, pause)
+		if err != nil {
 			return nil
-		case <-r.wake:
-			woken = true
-		case <-timer.C:
 		}
 		alive()
-		wait := r.pass(ctx, woken)
+		pause = r.pass(ctx, woken)
 		alive()
-		timer.Reset(wait)
 	}
 }
 

@@ -242,8 +242,6 @@ const watchAgain = time.Second
 func (c *Checker) watch(ctx context.Context, w *watchedTarget) {
 	var group sync.WaitGroup
 	defer group.Wait()
-	timer := time.NewTimer(time.Hour)
-	defer timer.Stop()
 	for {
 		now := c.Now()
 		// Sleep until the next probe is due. A wake-up has the time computed again.
@@ -251,15 +249,11 @@ func (c *Checker) watch(ctx context.Context, w *watchedTarget) {
 		var level Level
 		c.locked(func() { next, level = w.nextDue(now) })
 		if left := next.Sub(now); left > 0 {
-			timer.Reset(left)
-			select {
-			case <-ctx.Done():
-				return
-			case <-w.wake:
+			if woken, _ := wait.For(ctx, w.wake, left); woken {
 				continue
-			case <-timer.C:
 			}
-		} else if ctx.Err() != nil {
+		}
+		if ctx.Err() != nil {
 			return
 		}
 

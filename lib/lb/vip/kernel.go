@@ -243,10 +243,8 @@ const ownRouteWait = time.Second
 // untilOwnRoute repeats try until it is done, while the kernel adds its route to a new IPv6 address. After
 // ownRouteWait it returns nil: the route was deleted before, and will not come.
 func untilOwnRoute(ctx context.Context, try func() (done bool, err error)) error {
-	ctx, cancel := context.WithTimeout(ctx, ownRouteWait)
-	defer cancel()
-	err := wait.Until(ctx, wait.Every(2*time.Millisecond), try)
-	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
+	err := wait.Poll(ctx, ownRouteWait, 2*time.Millisecond, try)
+	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		return nil
 	}
 	return err

@@ -150,12 +150,12 @@ func exchange(ctx context.Context, pathTest *cluster.PathTest) ([]netip.Addr, er
 	sent := make(chan error, 1)
 	go func() {
 		sent <- panics.Catch(func() error {
-			return repeat(ctx, func() error {
+			return unlessOver(wait.Until(ctx, wait.Every(sendEvery), func() (bool, error) {
 				for _, packet := range round {
 					_ = vip.SendRouted(ctx, packet) // One that cannot be sent counts as lost.
 				}
-				return nil
-			})
+				return false, nil
+			}))
 		})
 	}()
 	// Collect the manager's packets. Once all have arrived, send a little longer, so that the manager gets
@@ -170,18 +170,6 @@ func exchange(ctx context.Context, pathTest *cluster.PathTest) ([]netip.Addr, er
 			if received[p.To]++; received[p.To] == 1 && received.complete(pathTest.Paths) {
 				time.AfterFunc(sendsEnough*sendEvery, stop)
 			}
-		}
-	}
-}
-
-// repeat calls send again and again until ctx ends.
-func repeat(ctx context.Context, send func() error) error {
-	for {
-		if err := send(); err != nil {
-			return err
-		}
-		if wait.Sleep(ctx, sendEvery) != nil {
-			return nil
 		}
 	}
 }
@@ -254,15 +242,15 @@ func (p *Peer) ask(ctx context.Context, here []host.Address) error {
 	if mac == nil {
 		return err
 	}
-	return repeat(ctx, func() error {
+	return wait.Until(ctx, wait.Every(sendEvery), func() (bool, error) {
 		for _, path := range p.PathTest.Paths {
 			if path.VIP.Is4() != p.Addr.Is4() {
 				continue
 			}
 			if err := vip.Send(link.Interface, mac, vip.Packet{From: client(path.VIP), To: path.VIP, Text: p.PathTest.Nonce}); err != nil {
-				return err
+				return false, err
 			}
 		}
-		return vip.Send(link.Interface, mac, vip.Packet{From: link.Addr(), To: p.Addr, Text: p.PathTest.Nonce})
+		return false, vip.Send(link.Interface, mac, vip.Packet{From: link.Addr(), To: p.Addr, Text: p.PathTest.Nonce})
 	})
 }

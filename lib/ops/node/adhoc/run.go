@@ -21,6 +21,7 @@ import (
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
 )
 
 // Options say what to run, and where.
@@ -70,7 +71,7 @@ func Run(caller context.Context, s *local.Server, o Options) ([]Result, error) {
 			known := append([]string{s.Identity.Name}, lists.Map(nodes, func(n cluster.Node) string { return n.Name })...)
 			return nil, fault.Hint(fault.New(fault.Usage, "no such server %q", name), "servers: %s", human.JoinAtMost(known, 12))
 		}
-		calls[i] = &call{node: node, taken: make(chan struct{}, 1), ordered: make(chan struct{}), ended: make(chan struct{}),
+		calls[i] = &call{node: node, taken: wait.NewSignal(), ordered: make(chan struct{}), ended: make(chan struct{}),
 			output: func(stderr bool, data []byte) error { return o.Output(i, stderr, data) }}
 	}
 	body, err := o.Command.Encode()
@@ -135,8 +136,9 @@ type call struct {
 	node   *cluster.Node // nil: the manager
 	output func(stderr bool, data []byte) error
 
-	conn                  *net.UnixConn // set when ordered is closed
-	ordered, taken, ended chan struct{}
+	conn           *net.UnixConn // set when ordered is closed
+	ordered, ended chan struct{}
+	taken          wait.Signal
 }
 
 func unknown(why string) cluster.Attempt {
@@ -172,10 +174,7 @@ func (c *call) run(ctx context.Context, dir string, o order) cluster.Attempt {
 		}
 		switch {
 		case kind == kindTaken:
-			select {
-			case c.taken <- struct{}{}:
-			default:
-			}
+			c.taken.Set()
 		case kind == channel.KindJSON:
 			return decodeResult(data, refused)
 		case (kind == kindStdout || kind == kindStderr) && refused == nil:
