@@ -140,16 +140,9 @@ func (s *Setup) ProxiedServices(id string) (list []Service) {
 
 // joinWithAnd lists words for a sentence: "a, b and c".
 func joinWithAnd[T ~string](words []T) string {
-	var text strings.Builder
-	for i, w := range words {
-		switch i {
-		case 0:
-		case len(words) - 1:
-			text.WriteString(" and ")
-		default:
-			text.WriteString(", ")
-		}
-		text.WriteString(string(w))
+	texts := lists.Map(words, func(w T) string { return string(w) })
+	if last := len(texts) - 1; last > 0 {
+		return strings.Join(texts[:last], ", ") + " and " + texts[last]
 	}
-	return text.String()
+	return strings.Join(texts, "")
 }

@@ -94,10 +94,10 @@ func (f Files) Readiness() (s Readiness, err error) {
 }
 
 // WriteReadiness writes the server's readiness, if it has changed.
-func (f Files) WriteReadiness(s Readiness) error { return f.write(f.readiness(), s) }
+func (f Files) WriteReadiness(s Readiness) error { return write(f.readiness(), s) }
 
 // WriteSpec writes the settings, if they have changed.
-func (f Files) WriteSpec(s Spec) error { return f.write(f.spec(), s) }
+func (f Files) WriteSpec(s Spec) error { return write(f.spec(), s) }
 
 // Remove removes both files.
 func (f Files) Remove() error {
@@ -105,7 +105,7 @@ func (f Files) Remove() error {
 }
 
 // write writes a value as JSON, unless the file has it already.
-func (f Files) write(name string, value any) error {
+func write(name string, value any) error {
 	data, err := json.Marshal(value)
 	if err != nil {
 		return err
@@ -113,10 +113,7 @@ func (f Files) write(name string, value any) error {
 	if old, err := os.ReadFile(name); err == nil && string(old) == string(data) {
 		return nil
 	}
-	if err := atomicfile.MkdirAll(string(f), 0o755); err != nil {
-		return err
-	}
-	return atomicfile.Write(name, data, 0o644)
+	return atomicfile.WriteWithDir(name, data, 0o644)
 }
 
 // read reads JSON. The error wraps fs.ErrNotExist if there is no file.

@@ -78,8 +78,6 @@ func (s *Server) Run(ctx context.Context) error {
 
 // serve serves at the address in the settings, until that changes or ctx is done.
 func (s *Server) serve(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	addr := s.view().spec.Listen
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", addr.String())
 	if err != nil {
@@ -113,9 +111,6 @@ func (s *Server) serve(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case err := <-served:
-			if errors.Is(err, http.ErrServerClosed) {
-				err = nil
-			}
 			return err
 		case <-tick.C:
 		}

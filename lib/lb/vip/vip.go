@@ -350,7 +350,6 @@ func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
 	if err != nil {
 		return err
 	}
-	h.settings = nil
 	if err := h.restoreSettings(ctx); err != nil {
 		return err
 	}
