@@ -5,12 +5,14 @@ import (
 	"encoding/csv"
 	"errors"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // A role is what a column holds.
@@ -134,10 +136,7 @@ func (p *parser) readTable(t *table) {
 		p.list = append(p.list, Entry{Line: t.offset, Err: t.err})
 		return
 	}
-	used := map[int]bool{}
-	for _, i := range t.columns {
-		used[i] = true
-	}
+	used := lists.Set(slices.Collect(maps.Values(t.columns)))
 	r := newReader(t.text, t.separator)
 	for {
 		cells, err := r.Read()

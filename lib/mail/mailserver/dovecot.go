@@ -288,14 +288,17 @@ func (f Features) Logins() []string {
 
 // DovecotConf returns dovecot.conf.
 func DovecotConf(p Places, s *Spec, f Features) string {
-	var b strings.Builder
-	err := dovecotConf().Execute(&b, struct {
+	return render(dovecotConf(), struct {
 		Places
 		*Spec
 		Features
 		Users, Names string
 	}{p, s, f, usersConf(p, s, f), p.certificateNames()})
-	if err != nil {
+}
+
+func render(t *template.Template, data any) string {
+	var b strings.Builder
+	if err := t.Execute(&b, data); err != nil {
 		panic(err) // the template does not fit its data
 	}
 	return b.String()

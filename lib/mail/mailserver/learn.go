@@ -69,10 +69,8 @@ PATH=/usr/bin:/bin
 rspamc --connect '` + s.Controller() + `' --timeout 5 "learn_$1" >/dev/null 2>&1
 exec cat >/dev/null
 `
-	if is, _ := atomicfile.ReadText(s.learnProgram()); is != program {
-		if err := errors.Join(atomicfile.MkdirAll(filepath.Dir(s.learnProgram()), 0o755), atomicfile.Write(s.learnProgram(), []byte(program), 0o755)); err != nil {
-			return err
-		}
+	if err := errors.Join(atomicfile.MkdirAll(filepath.Dir(s.learnProgram()), 0o755), writeIfChanged(s.learnProgram(), program, 0o755)); err != nil {
+		return err
 	}
 	return s.writeScript(ctx, s.learnRules(), learnScript)
 }

@@ -69,7 +69,7 @@ func (a *Applier) find(ctx context.Context, item converge.Item) (*server, error)
 		return nil, err
 	}
 	s.dovecot.New = version >= "2.4"
-	s.dovecot.Sieve = hasSieve(s.libexec)
+	s.dovecot.Sieve = atomicfile.Exists(filepath.Join(s.libexec, "managesieve"))
 	s.filter = s.spec.HasMailboxes && SignerInstalled()
 	s.srs = s.spec.HasMailboxes && s.hasSRS()
 	s.dovecot.SRS = s.srs && s.filter
@@ -97,13 +97,11 @@ func (p Places) values(ctx context.Context, names ...string) (map[string]string,
 }
 
 // Sieve reports whether Dovecot has Sieve and ManageSieve, which Debian has in one package.
-func Sieve(ctx context.Context) bool {
-	libexec, err := command.Output(ctx, "doveconf", "-d", "-h", "libexec_dir")
-	return err == nil && hasSieve(libexec)
-}
+func Sieve(ctx context.Context) bool { return dovecotHas(ctx, "managesieve") }
 
-func hasSieve(libexec string) bool {
-	return atomicfile.Exists(filepath.Join(libexec, "managesieve"))
+func dovecotHas(ctx context.Context, program string) bool {
+	libexec, err := command.Output(ctx, "doveconf", "-d", "-h", "libexec_dir")
+	return err == nil && atomicfile.Exists(filepath.Join(libexec, program))
 }
 
 // PlacesAt returns where the files below a root directory are, except those that only Postfix can name.

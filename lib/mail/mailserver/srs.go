@@ -79,9 +79,6 @@ func (p Places) srsTables(s *Spec) (forward, reverse string) {
 	return "tcp:" + at, "tcp:" + netip.AddrPortFrom(s.loopback(), srsReverse).String()
 }
 
-// HasSRS reports whether the server below root has postsrsd.
-func HasSRS(root string) bool { return PlacesAt(root).hasSRS() }
-
 func (p Places) hasSRS() bool {
 	_, missing := exec.LookPath("postsrsd")
 	return missing == nil && atomicfile.Exists(p.srsSettings())

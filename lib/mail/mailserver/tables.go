@@ -1,6 +1,7 @@
 package mailserver
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"maps"
@@ -10,6 +11,7 @@ import (
 	"strings"
 
 	"iwx/lib/mail"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 )
 
@@ -98,12 +100,8 @@ func (b *addressBook) split(list []string) (inside, outside []string) {
 
 // enclosing returns the closest mail domain that is name or contains it, or else name.
 func (b *addressBook) enclosing(name string) string {
-	for domain, more := name, true; more; _, domain, more = strings.Cut(domain, ".") {
-		if _, found := b.receives[domain]; found {
-			return domain
-		}
-	}
-	return name
+	isMailDomain := func(domain string) bool { _, found := b.receives[domain]; return found }
+	return cmp.Or(host.Closest(name, isMailDomain), name)
 }
 
 // behindPostmaster returns the addresses that get the mail of any postmaster@.

@@ -12,7 +12,6 @@ import (
 
 	"iwx/lib/mail"
 	"iwx/lib/mail/maildir"
-	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/process"
 	"iwx/lib/sys/systemd"
@@ -45,8 +44,7 @@ func Has(ctx context.Context, root string, part Part) bool {
 		el, _ := filepath.Glob("/usr/lib64/sasl2/libplain.so*")
 		return len(debian)+len(el) > 0
 	}
-	libexec, _ := command.Output(ctx, "doveconf", "-d", "-h", "libexec_dir")
-	return atomicfile.Exists(filepath.Join(libexec, "lmtp"))
+	return dovecotHas(ctx, "lmtp")
 }
 
 // Start begins to start Postfix and Dovecot.
@@ -151,10 +149,8 @@ func queueID(header []byte) string {
 		return ""
 	}
 	words := strings.Fields(string(lines[2]))
-	for i := 1; i < len(words); i++ {
-		if words[i-1] == "id" {
-			return strings.TrimSuffix(words[i], ";")
-		}
+	if i := slices.Index(words, "id"); i >= 0 && i+1 < len(words) {
+		return strings.TrimSuffix(words[i+1], ";")
 	}
 	return ""
 }

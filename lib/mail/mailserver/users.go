@@ -2,7 +2,6 @@ package mailserver
 
 import (
 	"path/filepath"
-	"strings"
 	"sync"
 	"text/template"
 	"time"
@@ -108,8 +107,7 @@ plugin {
 
 // usersConf returns that part.
 func usersConf(p Places, s *Spec, f Features) string {
-	var b strings.Builder
-	err := usersTemplate().Execute(&b, map[string]any{
+	return render(usersTemplate(), map[string]any{
 		"New": f.New, "Sieve": f.Sieve, "HasMailboxes": s.HasMailboxes,
 		"Expire":      map[string]int64{"Junk": int64(s.Expiry.Junk / time.Second), "Trash": int64(s.Expiry.Trash / time.Second)},
 		"Trash":       map[int]string{2: "Trash", 3: "Deleted Items", 4: "Deleted Messages"}, // the first rule is the quota
@@ -117,8 +115,4 @@ func usersConf(p Places, s *Spec, f Features) string {
 		"Programs":    filepath.Dir(p.learnProgram()),
 		"Learn":       p.learnRules(),
 	})
-	if err != nil {
-		panic(err) // the template does not fit its data
-	}
-	return b.String()
 }

@@ -71,7 +71,7 @@ func Run(ctx context.Context, server *local.Server, directory *mail.Directory, o
 	if !mailserver.SignerInstalled() {
 		d.add("filter", "missing", condition.Warning, NoFilter, mailserver.InstallHint)
 	}
-	if !mailserver.HasSRS(server.Root) && d.forwardsOutside() {
+	if !mailserver.Has(ctx, server.Root, mailserver.Rewriter) && d.forwardsOutside() {
 		d.add("SRS", "missing", condition.Warning, "postsrsd is not installed: when a forward fails, postmaster@"+domain+" is notified instead of the sender", host.FamilyOf(server.Root).InstallPackages("postsrsd"))
 	}
 	if !d.sendOnly() {
