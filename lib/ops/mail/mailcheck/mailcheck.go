@@ -54,7 +54,6 @@ func Run(ctx context.Context, server *local.Server, directory *mail.Directory, o
 		server: server, directory: directory,
 		inside: &dns.Defaults{Servers: cluster.Servers(), Mail: cluster.MailAddresses()},
 		domain: domain, resolver: newResolver(server), defaults: defaults, outgoing: outgoing,
-		backups: defaults.Backups,
 	}
 	WarnOfUnknownBackups(server, defaults)
 	d.checkNames(ctx)
@@ -100,7 +99,6 @@ type domainChecker struct {
 	resolver  resolver
 	defaults  *dns.Defaults
 	outgoing  *mailserver.Outgoing
-	backups   []dns.Host
 	list      []condition.Condition
 }
 
@@ -155,7 +153,7 @@ func (d *domainChecker) checkInbound(ctx context.Context, addrs []netip.Addr, hi
 		detail = "mail for " + d.domain + " goes elsewhere, to " + strings.Join(servers, ", ")
 	}
 	d.addDNSResult("MX", err, condition.Failed, detail, hint)
-	for _, node := range d.backups {
+	for _, node := range d.defaults.Backups {
 		detail = ""
 		if !slices.ContainsFunc(servers, func(name string) bool {
 			addrs, _ := d.resolver.addresses(ctx, name)

@@ -18,6 +18,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // resolver looks up DNS records as other mail servers do. A name without records is no error.
@@ -74,14 +75,9 @@ func (r resolver) mx(ctx context.Context, domain string) (names []string, err er
 }
 
 // txt returns the TXT records of a name that begin with prefix, in any case.
-func (r resolver) txt(ctx context.Context, name, prefix string) (found []string, err error) {
+func (r resolver) txt(ctx context.Context, name, prefix string) ([]string, error) {
 	list, err := lookUp(ctx, name+".", r.LookupTXT)
-	for _, text := range list {
-		if strings.HasPrefix(strings.ToLower(text), strings.ToLower(prefix)) {
-			found = append(found, text)
-		}
-	}
-	return found, err
+	return lists.Filter(list, func(text string) bool { return strings.HasPrefix(strings.ToLower(text), strings.ToLower(prefix)) }), err
 }
 
 // reverseNames returns the reverse names of an address.

@@ -71,10 +71,10 @@ func (d *domainChecker) checkServers(ctx context.Context, limit time.Duration) (
 		t := *t
 		for _, way := range []struct {
 			item string
-			send func(context.Context, netip.Addr, string) error
-		}{{"SMTP", t.deliver}, {"submission", t.submit}} {
+			port uint16
+		}{{"SMTP", 25}, {"submission", 465}} {
 			id := strings.ToLower(rand.Text()) + "@" + t.host
-			err := t.until(limited, func() error { return way.send(limited, server.Addrs[0], id) })
+			err := t.until(limited, func() error { return t.send(limited, server.Addrs[0], way.port, id) })
 			found.serverCheck(way.item, server.Name, "does not accept a message", err)
 			if err == nil {
 				lock.Lock()
@@ -166,10 +166,7 @@ func (t *trip) until(ctx context.Context, attempt func() error) (last error) {
 		last = err
 		return err == nil, nil
 	})
-	if err != nil {
-		return cmp.Or(last, err)
-	}
-	return nil
+	return cmp.Or(last, err)
 }
 
 // connectionLimit is the time limit for connecting to a server, and then again for the whole dialogue.
@@ -180,15 +177,11 @@ const connectionLimit = 10 * time.Second
 func (t *trip) dial(ctx context.Context, addr netip.Addr, port uint16, secure bool) (net.Conn, error) {
 	limited, cancel := context.WithTimeout(ctx, connectionLimit)
 	defer cancel()
-	at := netip.AddrPortFrom(addr, port).String()
-	conn, err := (&net.Dialer{}).DialContext(limited, "tcp", at)
-	if err == nil && secure {
-		client := tls.Client(conn, &tls.Config{ServerName: t.host, InsecureSkipVerify: true, VerifyConnection: t.verify})
-		if err = client.HandshakeContext(limited); err != nil {
-			conn.Close()
-		}
-		conn = client
+	dial := (&net.Dialer{}).DialContext
+	if secure {
+		dial = (&tls.Dialer{Config: &tls.Config{ServerName: t.host, InsecureSkipVerify: true, VerifyConnection: t.verify}}).DialContext
 	}
+	conn, err := dial(limited, "tcp", netip.AddrPortFrom(addr, port).String())
 	if err != nil {
 		return nil, err
 	}
@@ -206,18 +199,8 @@ func (t *trip) verify(state tls.ConnectionState) error {
 	return nil
 }
 
-// deliver sends a message as another mail server does.
-func (t *trip) deliver(ctx context.Context, server netip.Addr, id string) error {
-	return t.send(ctx, server, 25, id)
-}
-
-// submit sends a message as a mail program does.
-func (t *trip) submit(ctx context.Context, server netip.Addr, id string) error {
-	return t.send(ctx, server, 465, id)
-}
-
 // send sends a test message with the Message-ID id from the test account to itself. At port 465 it uses TLS
-// and logs in; at any other port it speaks plain SMTP.
+// and logs in, as a mail program does; at any other port it speaks plain SMTP, as another mail server does.
 func (t *trip) send(ctx context.Context, server netip.Addr, port uint16, id string) error {
 	conn, err := t.dial(ctx, server, port, port == 465)
 	if err != nil {
