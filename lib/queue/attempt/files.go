@@ -14,6 +14,7 @@ import (
 	"iwx/lib/queue/attempt/record"
 	"iwx/lib/queue/attempt/shim"
 	"iwx/lib/sys/flock"
+	"iwx/lib/sys/wait"
 )
 
 // attemptDirs is the directory of all attempts. All runners share its methods.
@@ -98,11 +99,7 @@ func StopProgram(ctx context.Context, dir, program, reason string) error {
 		if err := f.Stop(id, reason); err != nil {
 			return err
 		}
-		err := awaitEnd(ctx, func() (bool, error) {
-			runs, err := f.shimRuns(id)
-			return !runs, err
-		})
-		if err != nil {
+		if err := f.awaitEnd(ctx, id); err != nil {
 			return fmt.Errorf("entry %d, %s: %w", id.Seq, program, err)
 		}
 	}
@@ -127,18 +124,27 @@ func (f attemptDirs) List() ([]ID, error) {
 // shimRuns reports whether the shim of an attempt runs.
 func (f attemptDirs) shimRuns(id ID) (bool, error) { return flock.IsLocked(f.specPath(id)) }
 
-// inspect returns the state of an attempt, the first page of its file and, if the shim has ended, the
-// result with the outputs. It withdraws an attempt that has not begun, so NeverStarted is final.
-func (f attemptDirs) inspect(id ID) (State, record.Page, Result, error) {
+// awaitEnd waits until the shim of an attempt no longer runs it. It asks often at first, since most commands are
+// short. A blocking flock(2) could not be cancelled.
+func (f attemptDirs) awaitEnd(ctx context.Context, id ID) error {
+	return wait.Soon(ctx, 100*time.Millisecond, func() (bool, error) {
+		runs, err := f.shimRuns(id)
+		return !runs, err
+	})
+}
+
+// inspect returns the state of an attempt and, if the shim has ended, the result with the outputs. It withdraws an
+// attempt that has not begun, so NeverStarted is final, and ends the processes that a killed shim has left.
+func (f attemptDirs) inspect(id ID) (State, Result, error) {
 	page, running, err := f.claim(id)
 	if err != nil {
-		return 0, record.Page{}, Result{}, fmt.Errorf("attempt %s: %w", id, err)
+		return 0, Result{}, fmt.Errorf("attempt %s: %w", id, err)
 	}
 	var r Result
 	state := CutShort
 	switch {
 	case running:
-		return Alive, page, Result{}, nil
+		return Alive, Result{}, nil
 	case page.Result != nil:
 		state = Finished
 		r = Result{
@@ -148,17 +154,20 @@ func (f attemptDirs) inspect(id ID) (State, record.Page, Result, error) {
 	case page.Mark != nil:
 		r = Result{Outcome: Unknown, Code: -1, Error: "the command was interrupted: its shim exited without a result"}
 	default:
-		return NeverStarted, page, Result{}, nil
+		return NeverStarted, Result{}, nil
 	}
 	sizes := [2]int64{-1, -1} // of stdout and stderr; -1: take it from the file
 	if page.Note != nil {
 		sizes, r.Note = page.Note.Sizes, line(page.Note.Text)
 	}
 	if r.Stdout, err = readOutput(filepath.Join(f.dir(id), shim.StdoutFile), sizes[0]); err != nil {
-		return 0, page, Result{}, err
+		return 0, Result{}, err
 	}
 	r.Stderr, err = readOutput(filepath.Join(f.dir(id), shim.StderrFile), sizes[1])
-	return state, page, r, err
+	if err == nil && state == CutShort {
+		endSession(page)
+	}
+	return state, r, err
 }
 
 // notBegun returns the result of an attempt whose shim was started and did not begin.

@@ -43,7 +43,7 @@ func state(t *testing.T, f attemptDirs) (State, Result) {
 	if held, err := f.shimRuns(testID); held || err != nil {
 		t.Fatalf("locked: %v, %v", held, err)
 	}
-	s, _, r, err := f.inspect(testID)
+	s, r, err := f.inspect(testID)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -237,7 +237,7 @@ func TestNewerVersionIsAnError(t *testing.T) {
 	if _, err := file.WriteAt(mark, record.MarkOffset); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, _, err := f.inspect(testID); err == nil || !strings.Contains(err.Error(), "version") {
+	if _, _, err := f.inspect(testID); err == nil || !strings.Contains(err.Error(), "version") {
 		t.Errorf("settled: %v", err)
 	}
 }

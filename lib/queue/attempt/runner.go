@@ -130,34 +130,20 @@ func (r *Shims) Find(ctx context.Context, id ID) (Found, error) {
 	if err := ctx.Err(); err != nil {
 		return Found{}, err
 	}
-	state, result, err := r.conclude(id)
+	state, result, err := r.inspect(id)
 	if err == nil && state == Alive {
-		return Found{State: Alive, Running: adopted(func(ctx context.Context) (Result, error) { return r.outcome(ctx, id) })}, nil
+		return Found{State: Alive, Running: waitFunc(func(ctx context.Context) (Result, error) { return r.outcome(ctx, id) })}, nil
 	}
 	return Found{State: state, Result: result}, err
-}
-
-// conclude returns the state of an attempt. If its shim has ended, it ends the processes that
-// the shim may have left.
-func (r *Shims) conclude(id ID) (State, Result, error) {
-	state, page, result, err := r.inspect(id)
-	if err == nil && state == CutShort {
-		endSession(page)
-	}
-	return state, result, err
 }
 
 // outcome waits for the end of an attempt whose shim was running. If the shim ended before it
 // started the command, the attempt has failed, as if the command did not exist.
 func (r *Shims) outcome(ctx context.Context, id ID) (Result, error) {
 	for {
-		state, result, err := r.conclude(id)
+		state, result, err := r.inspect(id)
 		if err == nil && state == Alive {
-			err = awaitEnd(ctx, func() (bool, error) {
-				held, err := r.shimRuns(id)
-				return !held, err
-			})
-			if err == nil {
+			if err = r.awaitEnd(ctx, id); err == nil {
 				continue
 			}
 		}
@@ -199,20 +185,23 @@ func checkSpec(spec *Spec) error {
 	return nil
 }
 
-// started is an attempt that this process began.
-type started struct {
-	ended  chan struct{} // closed when result and err are set
-	result Result
-	err    error
-}
-
-func inBackground(run func() (Result, error)) *started {
-	s := &started{ended: make(chan struct{})}
+// inBackground follows an attempt that this process has begun.
+func inBackground(run func() (Result, error)) Running {
+	var result Result
+	var err error
+	ended := make(chan struct{})
 	go func() {
-		defer close(s.ended)
-		s.err = panics.Catch(func() (err error) { s.result, err = run(); return err })
+		defer close(ended)
+		err = panics.Catch(func() (err error) { result, err = run(); return err })
 	}()
-	return s
+	return waitFunc(func(ctx context.Context) (Result, error) {
+		select {
+		case <-ended:
+			return result, err
+		case <-ctx.Done():
+			return Result{}, ctx.Err()
+		}
+	})
 }
 
 // follow waits for the shim, and reads the result from the attempt's file.
@@ -232,18 +221,8 @@ func (r *Shims) follow(id ID, p *shimProcess) (Result, error) {
 	return result, err
 }
 
-// Wait implements Running.
-func (s *started) Wait(ctx context.Context) (Result, error) {
-	select {
-	case <-s.ended:
-		return s.result, s.err
-	case <-ctx.Done():
-		return Result{}, ctx.Err()
-	}
-}
-
-// adopted is an attempt that another process began. The function waits for its end.
-type adopted func(ctx context.Context) (Result, error)
+// waitFunc is a function that waits for the end of an attempt.
+type waitFunc func(ctx context.Context) (Result, error)
 
 // Wait implements Running.
-func (wait adopted) Wait(ctx context.Context) (Result, error) { return wait(ctx) }
+func (wait waitFunc) Wait(ctx context.Context) (Result, error) { return wait(ctx) }
