@@ -117,10 +117,7 @@ type Targets struct {
 func Members() Targets { return Targets{Scope: ScopeMembers} }
 
 // Nodes returns targets that are the listed node ids.
-func Nodes(ids ...string) Targets {
-	sorted := slices.Clone(ids)
-	return Targets{Scope: ScopeNodes, Nodes: lists.Unique(sorted)}
-}
+func Nodes(ids ...string) Targets { return Targets{Scope: ScopeNodes, Nodes: lists.Unique(ids)} }
 
 // Include reports whether the entry numbered seq is for the node whose first
 // own entry is start.

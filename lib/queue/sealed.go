@@ -2,6 +2,7 @@ package queue
 
 import (
 	"bytes"
+	"cmp"
 	"compress/flate"
 	"crypto/rand"
 	"errors"
@@ -48,14 +49,9 @@ func (c *Change) Seal(key []byte) ([]byte, error) {
 	text := c.Encode()
 	if len(text) >= compressedFrom {
 		short := bytes.NewBuffer([]byte{compressed})
-		w, err := flate.NewWriter(short, flate.DefaultCompression)
-		if err == nil {
-			_, err = w.Write(text)
-		}
-		if err == nil {
-			err = w.Close()
-		}
-		if err != nil {
+		w, _ := flate.NewWriter(short, flate.DefaultCompression) // It fails only for an invalid level.
+		_, err := w.Write(text)
+		if err := cmp.Or(err, w.Close()); err != nil {
 			return nil, err
 		}
 		text = short.Bytes()

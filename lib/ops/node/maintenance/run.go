@@ -229,8 +229,7 @@ func (r *runner) enqueue(ctx context.Context, node *nodestatus.Row, entry queue.
 		return queue.OpID{}, err
 	}
 	defer r.Poke()
-	targets := queue.Targets{Scope: queue.ScopeNodes, Nodes: []string{node.ID}}
-	return r.Store.Append(ctx, state.Draft{Kind: queue.KindCommand, Targets: targets, Body: body})
+	return r.Store.Append(ctx, state.Draft{Kind: queue.KindCommand, Targets: queue.Nodes(node.ID), Body: body})
 }
 
 // handOver passes the plan to the standby, and rejoins once that has taken over.

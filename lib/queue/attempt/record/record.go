@@ -158,14 +158,9 @@ func (r *decoder) count() int {
 }
 
 // strings reads a list: its count, then each text with its length. An empty list is nil.
-func (r *decoder) strings() []string {
-	n := r.count()
-	if n == 0 {
-		return nil
-	}
-	list := make([]string, n)
-	for i := range list {
-		list[i] = string(r.bytes())
+func (r *decoder) strings() (list []string) {
+	for range r.count() {
+		list = append(list, string(r.bytes()))
 	}
 	return list
 }
