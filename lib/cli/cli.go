@@ -286,10 +286,7 @@ func absoluteRoot(root string) (string, error) {
 func (t Tool) parseFailed(c *Context, err error) error {
 	node := (*kong.Node)(nil)
 	if parse, ok := errors.AsType[*kong.ParseError](err); ok && parse.Context != nil {
-		node = parse.Context.Selected()
-		if node == nil {
-			node = parse.Context.Model.Node
-		}
+		node = cmp.Or(parse.Context.Selected(), parse.Context.Model.Node)
 	}
 	switch {
 	case errors.Is(err, errHelp) && node != nil:

@@ -250,11 +250,8 @@ func (t Tool) values(c *Context, verb *kong.Node, v *kong.Value, label string, s
 	case "file", "dir", "user", "group":
 		found.kind = kind
 	case "":
-		if v.Enum == "" {
-			break
-		}
-		for _, value := range v.EnumSlice() {
-			found.values = append(found.values, Candidate{Value: value})
+		if v.Enum != "" {
+			found.values = lists.Map(v.EnumSlice(), func(value string) Candidate { return Candidate{Value: value} })
 		}
 	default:
 		if t.Complete == nil {

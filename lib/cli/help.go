@@ -129,11 +129,9 @@ func writeSection(b *strings.Builder, title string, rows [][2]string) {
 			fmt.Fprintf(b, "  %s\n", left)
 			left = ""
 		}
-		for i, line := range wrapText(row[1], 78-width-4) {
-			if i > 0 {
-				left = ""
-			}
+		for _, line := range wrapText(row[1], 78-width-4) {
 			fmt.Fprintf(b, "  %-*s  %s\n", width, left, line)
+			left = ""
 		}
 	}
 }

@@ -174,7 +174,9 @@ func (p *Progress) Show(lines ...string) {
 	}
 	p.c.display.cover(true)
 	var b strings.Builder
-	p.erase(&b)
+	if p.lines > 0 { // Move to the first line of the display, and clear to the end of the screen (ECMA-48 CPL and ED).
+		fmt.Fprintf(&b, "\x1b[%dF\x1b[J", p.lines)
+	}
 	lines = lines[:min(len(lines), height-1)]
 	for _, line := range lines {
 		b.WriteString(ellipsize(printable(line), width-1) + "\n")
@@ -185,21 +187,9 @@ func (p *Progress) Show(lines ...string) {
 
 // Clear takes the display off the screen.
 func (p *Progress) Clear() {
-	if p.w == nil {
-		return
-	}
-	var b strings.Builder
-	p.erase(&b)
-	p.lines = 0
-	io.WriteString(p.w, b.String())
-	p.c.display.cover(false)
-}
-
-// erase moves to the first line of the display and clears to the end of the
-// screen (ECMA-48 CPL and ED).
-func (p *Progress) erase(b *strings.Builder) {
-	if p.lines > 0 {
-		fmt.Fprintf(b, "\x1b[%dF\x1b[J", p.lines)
+	if p.w != nil {
+		p.Show()
+		p.c.display.cover(false)
 	}
 }
 

@@ -124,14 +124,9 @@ func encodeJSON(v any) ([]byte, error) {
 		return []byte("[]"), nil // never null
 	}
 	switch w := v.(type) {
-	case time.Time, Date:
-		v = exactText(w)
-		if v == "" {
-			v = nil
-		}
 	case time.Duration:
 		v = w.Seconds()
-	case ID, human.Mark:
+	case time.Time, Date, ID, human.Mark:
 		v = exactText(w)
 	case Block:
 		v = w.Value

@@ -94,7 +94,6 @@ func (s *splitter) step(c byte) error {
 		s.word.WriteString(text)
 		s.inWord = true
 		s.pos += len(text) + 2
-		return nil
 	case c == '"':
 		return s.doubleQuoted()
 	case c == '\\':
