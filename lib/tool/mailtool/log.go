@@ -33,10 +33,7 @@ type logVerb struct {
 
 // Run lists the last deliveries in the mail logs of all servers, with their results.
 func (v *logVerb) Run(c *cli.Context, m *mailboxes) error {
-	if v.Lines < 0 {
-		return fault.New(fault.Usage, "-n %d is negative", v.Lines)
-	}
-	if v.Since < 0 || v.Since > mailserver.LogDays*24*time.Hour {
+	if v.Since > mailserver.LogDays*24*time.Hour {
 		return fault.Hint(fault.New(fault.Usage, "--since: expected a period of up to %d days", mailserver.LogDays), "for older mail: journalctl --facility=mail")
 	}
 	list, missing, err := v.deliveries(c, m)

@@ -41,7 +41,7 @@ func (v *logVerb) Run(c *cli.Context, server *local.Server) error {
 		request.From, request.Lines = from.UnixMilli(), weblog.MaxLines
 	}
 	request.Lines = *cmp.Or(v.Lines, &request.Lines)
-	if request.Lines < 0 || request.Lines > weblog.MaxLines {
+	if request.Lines > weblog.MaxLines {
 		return fault.New(fault.Usage, "-n %d is out of range 0..%d", request.Lines, weblog.MaxLines)
 	}
 	row, err := sites.Find(c, server, v.Domain)

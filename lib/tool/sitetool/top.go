@@ -29,9 +29,6 @@ type topVerb struct {
 
 // Run lists the sites that take the most. If a server does not answer, it is named, and the exit code is 3.
 func (v *topVerb) Run(c *cli.Context, server *local.Server) error {
-	if v.Lines < 0 {
-		return fault.New(fault.Usage, "-n %d is negative", v.Lines)
-	}
 	if v.Domain != "" {
 		return v.costs(c, server)
 	}
