@@ -21,18 +21,9 @@ type password struct {
 
 // read returns the hash of a password from standard input. On a terminal, it asks for the password twice.
 func (p password) read(c *cli.Context, m *mailboxes, name string) (string, error) {
-	text, err := c.ReadSecret("password for " + name)
+	text, err := c.ReadNewSecret("password for " + name)
 	if err != nil {
 		return "", err
-	}
-	if c.IsTerminal(c.Stdin) {
-		again, err := c.Secret("again")
-		if err != nil {
-			return "", err
-		}
-		if again != text {
-			return "", fault.New(fault.Usage, "the passwords do not match")
-		}
 	}
 	if !p.Hash {
 		return mail.Hash(c, text)
@@ -239,11 +230,8 @@ func (v *deleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err := c.Confirm(v.Yes.Yes, "delete %s%s?", a.Name, what); err != nil {
 		return err
 	}
-	err = m.Store.ChangeMailAddress(c, a.Name, func(*mail.Address) (*mail.Address, error) { return nil, nil }) // nil deletes it
+	err = m.changeAddress(c, a.Name, func(*mail.Address) (*mail.Address, error) { return nil, nil }) // nil deletes it
 	if err != nil {
-		return err
-	}
-	if err := m.serve(c); err != nil {
 		return err
 	}
 	if err := mailserver.Kick(c, m.Root, a.Name); err != nil {

@@ -158,7 +158,7 @@ func (m *mailboxes) checkNoAliasLeadsTo(name string) error {
 
 // changeAlias changes the targets of an alias. Without any, it is deleted.
 func (m *mailboxes) changeAlias(c *cli.Context, name string, added, removed []string) error {
-	err := m.Store.ChangeMailAddress(c, name, func(alias *mail.Address) (*mail.Address, error) {
+	return m.changeAddress(c, name, func(alias *mail.Address) (*mail.Address, error) {
 		if alias == nil {
 			alias = &mail.Address{Name: name}
 		} else if !alias.IsAlias() {
@@ -169,10 +169,6 @@ func (m *mailboxes) changeAlias(c *cli.Context, name string, added, removed []st
 		}
 		return alias, nil
 	})
-	if err != nil {
-		return err
-	}
-	return m.serve(c)
 }
 
 type aliasDeleteVerb struct {

@@ -118,13 +118,17 @@ func (m *mailboxes) account(text string) (*mail.Address, error) {
 
 // changeAccount applies change to the stored account with this name, and updates the manager's mail server.
 func (m *mailboxes) changeAccount(c *cli.Context, name string, change func(*mail.Address) error) error {
-	err := m.Store.ChangeMailAddress(c, name, func(account *mail.Address) (*mail.Address, error) {
+	return m.changeAddress(c, name, func(account *mail.Address) (*mail.Address, error) {
 		if account == nil || account.IsAlias() {
 			return nil, fault.New(fault.Busy, "%s was deleted in the meantime", name)
 		}
 		return account, change(account)
 	})
-	if err != nil {
+}
+
+// changeAddress is Store.ChangeMailAddress, and then updates the manager's mail server.
+func (m *mailboxes) changeAddress(c *cli.Context, name string, change func(*mail.Address) (*mail.Address, error)) error {
+	if err := m.Store.ChangeMailAddress(c, name, change); err != nil {
 		return err
 	}
 	return m.serve(c)
@@ -146,9 +150,7 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 		return nil
 	}
 	if kind == "domain" || kind == "owner" {
-		for _, domain := range m.directory.Domains {
-			list = append(list, cli.Candidate{Value: domain})
-		}
+		list = view.Offer(m.directory.Domains)
 	}
 	if kind == "sender" {
 		for _, owner := range c.Args {

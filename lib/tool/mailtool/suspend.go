@@ -59,9 +59,7 @@ func (m *mailboxes) noteRedirects(c *cli.Context, account string) {
 	}
 }
 
-type resumeVerb struct {
-	Address string `arg:"" complete:"account" help:"The account."`
-}
+type resumeVerb suspendVerb
 
 // Run resumes a suspended account, and resets its hourly count. Its held mail stays held.
 func (v *resumeVerb) Run(c *cli.Context, m *mailboxes) error {
