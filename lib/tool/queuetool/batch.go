@@ -66,15 +66,15 @@ func (b *batch) queue(w waitFlags, asJSON bool) error {
 	b.announce("queued as " + numbers)
 	switch {
 	case asJSON:
-		table := cli.Table[queued]{Singular: "queued", Columns: []cli.Column[queued]{
-			{Name: "first", Value: func(q queued) any { return cli.ID(q.first) }},
-			{Name: "last", Value: func(q queued) any { return cli.ID(q.last) }},
-			{Name: "count", Value: func(q queued) any { return q.last - q.first + 1 }},
-			{Name: "epoch", Value: func(q queued) any { return cli.ID(q.epoch) }},
-			{Name: "nodes", Value: func(q queued) any { return lists.Map(q.nodes, nameOf) }},
-			{Name: "baseline", Value: func(q queued) any { return q.targets.Scope == queue.ScopeBaseline }},
+		table := cli.Table[*batch]{Singular: "queued", Columns: []cli.Column[*batch]{
+			{Name: "first", Value: func(b *batch) any { return cli.ID(b.first.Seq) }},
+			{Name: "last", Value: func(*batch) any { return cli.ID(last) }},
+			{Name: "count", Value: func(b *batch) any { return len(b.drafts) }},
+			{Name: "epoch", Value: func(b *batch) any { return cli.ID(b.first.Epoch) }},
+			{Name: "nodes", Value: func(b *batch) any { return lists.Map(b.nodes, nameOf) }},
+			{Name: "baseline", Value: func(b *batch) any { return b.targets.Scope == queue.ScopeBaseline }},
 		}}
-		err = table.Show(b.ctx, cli.Output{JSON: true}, queued{first.Seq, last, first.Epoch, b.nodes, b.targets})
+		err = table.Show(b.ctx, cli.Output{JSON: true}, b)
 	case !w.Text && !b.quiet && !b.ctx.IsTerminal(b.ctx.Stdout): // the note is enough for people
 		err = b.ctx.Printf("%s\n", numbers)
 	}
@@ -83,13 +83,6 @@ func (b *batch) queue(w waitFlags, asJSON bool) error {
 			"do not queue it again; iwx-queue show %d", first.Seq)
 	}
 	return w.waitRun(b.ctx, b.server, first.Seq, last, b.targets)
-}
-
-// queued describes entries that were queued together.
-type queued struct {
-	first, last, epoch uint64
-	nodes              []cluster.Node
-	targets            queue.Targets
 }
 
 // announce prints what was queued, and for which nodes.

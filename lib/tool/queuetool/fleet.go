@@ -83,10 +83,7 @@ type nodeCounts struct {
 // complete or cancel the entry. attempts has the last attempt of each node, and is needed only if there
 // are voids.
 func (f *fleet) progress(targets queue.Targets, seq uint64, voids []state.Void, attempts []state.Attempt) nodeCounts {
-	var counts nodeCounts
-	for _, v := range voids {
-		counts.cancelled = counts.cancelled || v.Disposition == queue.Cancelled
-	}
+	counts := nodeCounts{cancelled: slices.ContainsFunc(voids, isCancellation)}
 	for i := range f.nodes {
 		n := &f.nodes[i]
 		if !targets.Include(n.ID, n.Start, seq) {

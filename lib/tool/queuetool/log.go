@@ -125,7 +125,7 @@ func newLogged(r *queue.Record, names map[string]string, keys map[uint64][]byte)
 	} else {
 		row.targets = targetNames(targets, names)
 	}
-	if stub, err := queue.DecodeCommand(r.Stub); err == nil && r.Stub != nil {
+	if stub, err := queue.DecodeCommand(r.Stub); err == nil {
 		row.at, row.by = stub.QueuedAt, stub.QueuedBy
 	}
 	if r.IsChange() {

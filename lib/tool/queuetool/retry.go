@@ -22,11 +22,7 @@ type retryVerb struct {
 
 // Run orders halted nodes to try again at once, or as soon as they are back.
 func (v *retryVerb) Run(c *cli.Context, server *local.Server) error {
-	nodes, err := server.Store.Statuses(c)
-	if err != nil {
-		return err
-	}
-	chosen, err := v.choose(nodes)
+	chosen, err := v.choose(c, server)
 	if err != nil {
 		return err
 	}
@@ -83,12 +79,12 @@ func (v *retryVerb) Run(c *cli.Context, server *local.Server) error {
 
 // choose returns the nodes to retry: the named ones, which must be halted; with --all every halted node;
 // otherwise the only halted node, and an error if there are several.
-func (v *retryVerb) choose(nodes []cluster.Node) ([]cluster.Node, error) {
+func (v *retryVerb) choose(c *cli.Context, server *local.Server) ([]cluster.Node, error) {
 	if v.All && len(v.Node) > 0 {
 		return nil, fault.New(fault.Usage, "specify either node names or --all, not both")
 	}
 	selection := cluster.Selection{Include: v.Node, Exclude: v.Exclude}
-	nodes, err := selectMembers(nodes, selection)
+	nodes, err := statusesOf(c, server, selection)
 	if err != nil {
 		return nil, err
 	}

@@ -148,11 +148,7 @@ func (v *showVerb) entry(c *cli.Context, server anyServer, f *fleet, name entryN
 	if v.Text {
 		f.addRunning(c, server.Server, r, s.nodes)
 	}
-	if r.Stub != nil {
-		if stub, err := queue.DecodeCommand(r.Stub); err == nil {
-			s.stub = stub
-		}
-	}
+	s.stub, _ = queue.DecodeCommand(r.Stub) // Most entries have none.
 	for i := range voids {
 		if voids[i].Disposition == queue.Cancelled {
 			s.void = &voids[i]
@@ -168,7 +164,7 @@ func decodeCommand(body []byte, erased bool) (*queue.Command, string) {
 		return nil, "(erased: all nodes have run it)"
 	}
 	command, err := queue.DecodeCommand(body)
-	if err != nil || body == nil {
+	if err != nil {
 		return nil, commandLine(body)
 	}
 	return command, command.String()
@@ -274,10 +270,7 @@ func (f *fleet) entryStates(r *queue.Record, t queue.Targets, voids []state.Void
 			p := newReplayed(n, r.Seq, await.VoidOf(voids, n.ID), last[n.ID])
 			if t.Rolling > 0 && n.Start <= r.Seq {
 				// Add the progress of the node's turn.
-				var turn cluster.Turn
-				if i := slices.IndexFunc(turns, func(t cluster.Turn) bool { return t.Node == n.ID }); i >= 0 {
-					turn = turns[i]
-				}
+				turn := cmp.Or(lists.Find(turns, func(t cluster.Turn) bool { return t.Node == n.ID }), &cluster.Turn{})
 				switch {
 				case p.mark.Text == waits && turn.Stage == cluster.Draining:
 					p.mark.Text = "draining"

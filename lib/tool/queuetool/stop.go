@@ -57,16 +57,10 @@ func (v *stopVerb) stopEntry(c *cli.Context, server *local.Server, name entryNam
 	if err != nil {
 		return err
 	}
-	var ids []string
-	var tooOld []cluster.Node
 	nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool { return !isAt(&n, r.Seq) })
-	for _, n := range nodes {
-		if n.Status.Stops { // its version of iwx knows the stop order
-			ids = append(ids, n.ID)
-		} else {
-			tooOld = append(tooOld, n)
-		}
-	}
+	// Earlier versions of iwx do not know the stop order.
+	ids := lists.Map(lists.Filter(nodes, func(n cluster.Node) bool { return n.Status.Stops }), idOf)
+	tooOld := lists.Filter(nodes, func(n cluster.Node) bool { return !n.Status.Stops })
 	if len(nodes) == 0 {
 		where := "any node"
 		if len(v.Node) > 0 {

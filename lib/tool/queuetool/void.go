@@ -228,6 +228,8 @@ func voidDrafts(server *local.Server, list []voiding, how queue.Disposition, rea
 	return drafts
 }
 
+func isCancellation(v state.Void) bool { return v.Disposition == queue.Cancelled }
+
 type cancelVerb struct {
 	Entry  string `arg:"" complete:"entry" help:"Entry to cancel, such as 42 or 42-45, or h1 for a held command."`
 	Reason string `placeholder:"TEXT" empty:"" help:"Reason to record in the log."`
@@ -259,7 +261,7 @@ func (v *cancelVerb) Run(c *cli.Context, server *local.Server) error {
 		if err != nil {
 			return err
 		}
-		if void := lists.Find(voids, func(v state.Void) bool { return v.Disposition == queue.Cancelled }); void != nil {
+		if void := lists.Find(voids, isCancellation); void != nil {
 			remarks = append(remarks, fmt.Sprintf("entry %d is already cancelled, %s", r.Seq, saidBy(void)))
 			continue
 		}
