@@ -2,13 +2,12 @@
 package accounttool
 
 import (
-	"slices"
-
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/lifecycle"
 	"iwx/lib/site"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 	"iwx/lib/tool/view"
 )
 
@@ -61,9 +60,7 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 	case "domain":
 		holdings, _ := server.Store.Holdings(c)
 		for _, held := range holdings {
-			if candidate := (cli.Candidate{Value: held.Domain, Help: held.User}); !slices.Contains(list, candidate) {
-				list = append(list, candidate)
-			}
+			list = lists.AppendNew(list, cli.Candidate{Value: held.Domain, Help: held.User})
 		}
 	case "account":
 		accounts, _ := lifecycle.Accounts(c, server)

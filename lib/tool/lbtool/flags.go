@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	"iwx/lib/cli"
@@ -115,9 +114,7 @@ func (f *policyFlags) warnUnusedHTTPFlags(c *cli.Context, policies []lb.Policy) 
 	if f.CheckPath == "" && f.CheckStatus == "" {
 		return
 	}
-	others := slices.DeleteFunc(slices.Clone(policies), func(p lb.Policy) bool {
-		return p.Check.Kind.Web() && p.Check.Level != health.Connect
-	})
+	others := lists.Filter(policies, func(p lb.Policy) bool { return !p.Check.Kind.Web() || p.Check.Level == health.Connect })
 	if len(others) > 0 {
 		c.Warnf("%s: --check-path and --check-status have no effect because the check sends no HTTP request", policyNames(others))
 	}
@@ -201,16 +198,10 @@ func servicesOf(words []string) ([]lb.Service, error) {
 // checkOnePerFamily fails if addrs has more than one address of a family, and asks for --vip. what names them
 // in the error.
 func checkOnePerFamily(addrs []netip.Addr, what string) error {
-	var texts []string
-	families := map[bool]int{}
-	for _, a := range addrs {
-		texts = append(texts, a.String())
-		families[a.Is4()]++
-	}
-	if families[true] < 2 && families[false] < 2 {
+	if v4 := len(lists.Filter(addrs, netip.Addr.Is4)); v4 < 2 && len(addrs)-v4 < 2 {
 		return nil
 	}
-	return fault.Hint(fault.New(fault.Usage, "there is more than one %s: %s", what, strings.Join(texts, ", ")), "add --vip %s", texts[0])
+	return fault.Hint(fault.New(fault.Usage, "there is more than one %s: %s", what, lists.Join(addrs, ", ", netip.Addr.String)), "add --vip %s", addrs[0])
 }
 
 // chosenPolicies returns the policies that the arguments and --vip select. A group selects the
@@ -265,19 +256,13 @@ func (b *balancing) policiesFor(services []lb.Service, vip string) ([]lb.Policy,
 
 // policyNames names policies in a sentence: "http, https on 192.0.2.80".
 func policyNames(policies []lb.Policy) string {
-	var parts []string
-	byVIP := map[netip.Addr][]string{}
-	for i := range policies {
-		p := &policies[i]
-		byVIP[p.VIP] = append(byVIP[p.VIP], p.Name())
+	var vips []netip.Addr
+	names := map[netip.Addr][]string{}
+	for _, p := range policies {
+		vips = lists.AppendNew(vips, p.VIP)
+		names[p.VIP] = append(names[p.VIP], p.Name())
 	}
-	for i := range policies {
-		if names := byVIP[policies[i].VIP]; names != nil {
-			parts = append(parts, human.JoinAtMost(names, 10)+" on "+policies[i].VIP.String())
-			delete(byVIP, policies[i].VIP)
-		}
-	}
-	return strings.Join(parts, "; ")
+	return lists.Join(vips, "; ", func(vip netip.Addr) string { return human.JoinAtMost(names[vip], 10) + " on " + vip.String() })
 }
 
 // parseOnly reads --vip where it narrows what is shown; the zero address is all.

@@ -169,16 +169,14 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 			offer(a.Engine, "")
 		}
 	}
-	for _, word := range map[string][]string{
+	words := map[string][]string{
 		"scheduler":  ability.Schedulers,
 		"forwarding": forwardings(ability),
 		"fallback":   {string(lb.ToManager), string(lb.ToAll), string(lb.ToNone)},
 		"level":      {string(health.Connect), string(health.Speak), string(health.Certificate)},
 		"switch":     {"on", "off"},
-	}[kind] {
-		offer(word, "")
 	}
-	return list
+	return append(list, view.Offer(words[kind])...)
 }
 
 func forwardings(ability lb.Ability) []string {

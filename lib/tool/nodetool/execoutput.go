@@ -14,6 +14,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // printer prints the output of exec.
@@ -106,11 +107,8 @@ type collector struct {
 }
 
 func newCollector(c *cli.Context, servers []string, json bool) *collector {
-	p := &collector{ctx: c, json: json}
-	for _, name := range servers {
-		p.outputs = append(p.outputs, cli.ServerOutput{Server: name})
-	}
-	return p
+	outputs := lists.Map(servers, func(name string) cli.ServerOutput { return cli.ServerOutput{Server: name} })
+	return &collector{ctx: c, json: json, outputs: outputs}
 }
 
 func (p *collector) write(server int, stderr bool, data []byte) error {

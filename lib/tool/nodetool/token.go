@@ -1,6 +1,7 @@
 package nodetool
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -9,6 +10,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 	"iwx/lib/tool/view"
 )
 
@@ -77,17 +79,13 @@ func (v *tokenRevokeVerb) Run(c *cli.Context) error {
 
 	// The token with that id, else the open one for a node of that name, else the newest one for it.
 	named := func(k cluster.Token) bool { return k.Name == v.Token }
-	i := slices.IndexFunc(tokens, func(k cluster.Token) bool { return k.ID == strings.ToLower(v.Token) })
-	if i < 0 {
-		i = slices.IndexFunc(tokens, func(k cluster.Token) bool { return named(k) && k.State(c.Now()) == cluster.TokenOpen })
-	}
-	if i < 0 {
-		i = slices.IndexFunc(tokens, named)
-	}
-	if i < 0 {
+	found := cmp.Or(
+		lists.Find(tokens, func(k cluster.Token) bool { return k.ID == strings.ToLower(v.Token) }),
+		lists.Find(tokens, func(k cluster.Token) bool { return named(k) && k.State(c.Now()) == cluster.TokenOpen }),
+		lists.Find(tokens, named))
+	if found == nil {
 		return fault.Hint(fault.New(fault.Failed, "no token with the ID or node name %q", v.Token), "iwx-node token list")
 	}
-	found := &tokens[i]
 	switch word := found.State(c.Now()); word {
 	case cluster.TokenOpen, cluster.TokenUsed: // for a used one, RevokeToken returns the error
 	case cluster.TokenExpired:

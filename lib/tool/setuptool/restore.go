@@ -37,26 +37,19 @@ func (v *restoreVerb) Run(c *cli.Context) error {
 		return err
 	}
 	options := takeover.RestoreOptions{File: v.File, Address: v.Address.Addr, Ignore: v.Ignore, Force: v.Force, DryRun: v.DryRun, Yes: v.Yes.Yes}
-	if v.Repository != "" {
-		return v.fromRepository(c, here, options)
+	var file *input.File
+	if v.File != "" { // before somebody looks for the key
+		if file, err = input.Open(c, v.File); err != nil {
+			return err
+		}
+		defer file.Close()
 	}
-	file, err := input.Open(c, v.File) // before somebody looks for the key
-	if err != nil {
-		return err
-	}
-	defer file.Close()
 	key, err := local.RecoveryKey(c, v.Key)
 	if err != nil {
 		return err
+	}
+	if v.Repository != "" {
+		return takeover.RestoreFromRepository(here, takeover.Repository{Location: v.Repository, Environment: v.Environment, At: v.At}, key, options)
 	}
 	return takeover.Restore(here, file, key, options)
-}
-
-func (v *restoreVerb) fromRepository(c *cli.Context, here *setup.Host, options takeover.RestoreOptions) (err error) {
-	from := takeover.Repository{Location: v.Repository, Environment: v.Environment, At: v.At}
-	key, err := local.RecoveryKey(c, v.Key)
-	if err != nil {
-		return err
-	}
-	return takeover.RestoreFromRepository(here, from, key, options)
 }

@@ -82,9 +82,7 @@ func complete(c *cli.Context, kind string) []cli.Candidate {
 			list = append(list, cli.Candidate{Value: f.Name, Help: f.Summary})
 		}
 	case "program":
-		for _, name := range feature.Programs() {
-			list = append(list, cli.Candidate{Value: name})
-		}
+		return view.Offer(feature.Programs())
 	case "role":
 		return view.Offer([]string{"manager", "node"})
 	case "address":

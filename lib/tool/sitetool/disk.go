@@ -10,6 +10,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/tool/view"
 )
 
 // diskFlag is the flag of list and show for fresh figures.
@@ -37,12 +38,7 @@ func diskColumns(server *local.Server, o cli.Output) []cli.Column[state.SiteRow]
 	column := func(name string, value func(disk.Usage) any) cli.Column[state.SiteRow] {
 		return cli.Column[state.SiteRow]{Name: name, Head: strings.ToUpper(strings.TrimPrefix(name, "disk_")), Value: func(s state.SiteRow) any { return value(figures().Of(&s.Site)) }, OmitIfEmpty: true, Detail: o.NoHeader}
 	}
-	size := func(bytes *int64) any {
-		if bytes == nil {
-			return nil
-		}
-		return cli.Bytes(*bytes)
-	}
+	size := func(bytes *int64) any { return view.UnlessNil(bytes, func(n *int64) any { return cli.Bytes(*n) }) }
 	return []cli.Column[state.SiteRow]{
 		column("disk_files", func(u disk.Usage) any { return size(u.Files) }),
 		column("disk_databases", func(u disk.Usage) any { return size(u.Databases) }),

@@ -39,10 +39,7 @@ func (v *suspendVerb) Run(c *cli.Context, server *local.Server) error {
 	})
 }
 
-type resumeVerb struct {
-	await.Flags
-	Domain string `arg:"" complete:"site" help:"The site's domain name."`
-}
+type resumeVerb suspendVerb
 
 // Run takes suspend back. Repeating it is no error.
 func (v *resumeVerb) Run(c *cli.Context, server *local.Server) error {

@@ -127,12 +127,7 @@ func (v *importVerb) show(c *cli.Context, editor *sites.Editor, importer *vhosti
 		return nil
 	}
 	if forPeople {
-		stay := 0
-		for _, cand := range importer.Chosen {
-			if cand.Skipped() {
-				stay++
-			}
-		}
+		stay := len(lists.Filter(importer.Chosen, (*vhostimport.Candidate).Skipped))
 		c.Printf("%s: %d to import, %d to skip\n", human.Count(len(importer.Chosen), "virtual host", "virtual hosts"), len(importer.Chosen)-stay, stay)
 	}
 	if err := importTable(editor.Root).Write(c, out, importer.Chosen); err != nil || !forPeople {
@@ -252,13 +247,6 @@ func importTable(root string) cli.Table[*vhostimport.Candidate] {
 		}
 		return cli.Bytes(cand.Content.Bytes)
 	}
-	files := func(cand row) any {
-		list := make([]string, len(cand.Files))
-		for n, file := range cand.Files {
-			list[n] = withoutRoot(file)
-		}
-		return list
-	}
 	return cli.Table[row]{Singular: "vhost", Plural: "vhosts", Columns: []cli.Column[row]{
 		{Name: "domain", Value: func(cand row) any { return cand.Name() }},
 		{Name: "state", Value: func(cand row) any { return mark(cand) }},
@@ -269,7 +257,7 @@ func importTable(root string) cli.Table[*vhostimport.Candidate] {
 		{Name: "root", Value: func(cand row) any { return withoutRoot(cand.Root) }, Truncate: true},
 		{Name: "size", Value: size},
 		{Name: "certificate", Value: func(cand row) any { return withoutRoot(cand.Certificate) }, OmitIfEmpty: true, Truncate: true},
-		{Name: "files", Value: files, Truncate: true},
+		{Name: "files", Value: func(cand row) any { return lists.Map(cand.Files, withoutRoot) }, Truncate: true},
 		{Name: "home", Value: func(cand row) any { return newSite(cand).Home }, Detail: true},
 		{Name: "changes", Value: func(cand row) any { return append(vhostimport.Differences{}, cand.Differences...) }, Detail: true},
 		{Name: "why", Value: func(cand row) any {

@@ -59,12 +59,7 @@ func (v *templateListVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 // templateOrigin returns the file of a template, or "built in".
-func templateOrigin(t *vhost.Template) string {
-	if t.File == "" {
-		return "built in"
-	}
-	return t.File
-}
+func templateOrigin(t *vhost.Template) string { return cmp.Or(t.File, "built in") }
 
 type templateShowVerb struct {
 	Syntax string `enum:"apache,nginx," default:"" placeholder:"SYNTAX" help:"Web server syntax: apache or nginx (default: the web server in use)."`

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/site/weblog"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -109,10 +110,7 @@ func (v *trafficVerb) read(c *cli.Context, server *local.Server, began string) (
 		return list, err
 	}
 	sites, err := server.Store.Sites(c)
-	has := map[string]bool{}
-	for _, t := range list {
-		has[t.Domain] = true
-	}
+	has := lists.Set(lists.Map(list, func(t weblog.Traffic) string { return t.Domain }))
 	for i := range sites {
 		if s := &sites[i]; !has[s.Domain] && s.CreatedAt.Local().Format(monthLayout) <= v.Month {
 			list = append(list, weblog.Traffic{Domain: s.Domain, Day: v.Month})

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"iwx/lib/cli"
-	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/takeover"
 )
@@ -20,9 +19,6 @@ type Promote struct {
 
 // Run makes the standby the manager.
 func (v *Promote) Run(c *cli.Context) error {
-	here, err := setup.OpenSetUp(c, local.At(c))
-	if err != nil {
-		return err
-	}
-	return takeover.Promote(here, takeover.PromoteOptions{Fenced: v.Fenced, Force: v.Force, Timeout: v.Timeout, DryRun: v.DryRun, Verbose: v.Verbose})
+	options := takeover.PromoteOptions{Fenced: v.Fenced, Force: v.Force, Timeout: v.Timeout, DryRun: v.DryRun, Verbose: v.Verbose}
+	return onServer(c, func(here *setup.Host) error { return takeover.Promote(here, options) })
 }

@@ -8,17 +8,13 @@ import (
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // Checks prints a verdict, passed or failed, and the checks. It returns a silent error, exit code 3, if
 // a check has failed.
 func Checks(c *cli.Context, o cli.Output, checks []prereq.Check, passed, failed string) error {
-	n := 0
-	for _, check := range checks {
-		if check.Status == prereq.Fail {
-			n++
-		}
-	}
+	n := len(lists.Filter(checks, func(check prereq.Check) bool { return check.Status == prereq.Fail }))
 	if o.Human() {
 		if n > 0 {
 			passed = fmt.Sprintf("%s: %d of %d checks failed", failed, n, len(checks))
