@@ -256,6 +256,15 @@ func (s staged) path(name ...string) string {
 	return filepath.Join(append([]string{s.root}, name...)...)
 }
 
+// restoreFor is restore with a stage beside the directory of a site.
+func (r *Recovery) restoreFor(s *site.Site, place func(staged) error, found snapshot.Copy) error {
+	parent, err := r.homes.MakeParent(s)
+	if err != nil {
+		return err
+	}
+	return r.restore(parent, place, found)
+}
+
 // restore extracts copies, all from one snapshot, into a stage in the directory near, and calls place to move them from
 // there. It fails beforehand if the disk has no room. It places what is intact, and then returns the damage as an error.
 func (r *Recovery) restore(near string, place func(staged) error, copies ...snapshot.Copy) error {

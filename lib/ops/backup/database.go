@@ -80,11 +80,7 @@ func (r *Recovery) Database(of *site.Database, request database.Request) error {
 	if err != nil {
 		return err
 	}
-	parent, err := r.homes.MakeParent(of.Site)
-	if err != nil {
-		return err
-	}
-	return r.restore(parent, func(stage staged) error {
+	return r.restoreFor(of.Site, func(stage staged) error {
 		request.Dump = stage.path(found.Path)
 		return r.loadDatabase(of, request)
 	}, found)
@@ -249,9 +245,7 @@ func (r *Recovery) restoreLostDatabases() (int, error) {
 			r.Notef("re-created database %s without tables: it has no dump", of.Name)
 			err = r.refreshLogin(of)
 		}
-		if err != nil {
-			failed.Add(fault.Hint(fault.Errorf("site %s: %w", of.Site.Domain, err), "%s", fault.HintOf(err)))
-		}
+		failed.Add(fault.Wrap(err, "site %s", of.Site.Domain))
 		if r.ctx.Err() != nil {
 			break
 		}

@@ -59,11 +59,7 @@ func (r *Recovery) Files(s *site.Site, given, to string) error {
 	if r.DryRun {
 		return r.printPlan(found, at)
 	}
-	parent, err := r.homes.MakeParent(s)
-	if err != nil {
-		return err
-	}
-	return r.restore(parent, func(stage staged) error {
+	return r.restoreFor(s, func(stage staged) error {
 		switch err := r.putBack(stage.path(dir, moved), s, place); {
 		case errors.Is(err, fs.ErrExist):
 			return taken

@@ -240,11 +240,7 @@ func (r *Recovery) rollBack(s *site.Site, found snapshot.Copy, dir string, sc sc
 
 // extract is restore for a rollback, which needs every file intact.
 func (r *Recovery) extract(s *site.Site, found snapshot.Copy, place func(staged) error) error {
-	parent, err := r.homes.MakeParent(s)
-	if err != nil {
-		return err
-	}
-	return r.restore(parent, func(stage staged) error {
+	return r.restoreFor(s, func(stage staged) error {
 		if stage.damaged != nil {
 			return fault.Hint(fault.Errorf("nothing was replaced: %w", stage.damaged), "%s\nor omit --replace to restore the intact files", fault.HintOf(stage.damaged))
 		}

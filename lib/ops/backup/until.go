@@ -94,11 +94,7 @@ func (r *Recovery) withDumpBefore(of *site.Database, until time.Time, use func(d
 		if r.DryRun {
 			return use("", p)
 		}
-		parent, err := r.homes.MakeParent(of.Site)
-		if err != nil {
-			return err
-		}
-		if missing = r.restore(parent, func(stage staged) error { return use(stage.path(found.Path), p) }, found); !errors.Is(missing, database.ErrChangedInDump) {
+		if missing = r.restoreFor(of.Site, func(stage staged) error { return use(stage.path(found.Path), p) }, found); !errors.Is(missing, database.ErrChangedInDump) {
 			break
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -77,10 +78,7 @@ type verifier struct {
 
 // choose chooses the parts to verify.
 func (v *verifier) choose(earlier []state.Verification, daily bool) {
-	known, now := map[int]state.Verification{}, v.Now()
-	for _, e := range earlier {
-		known[e.Part] = e
-	}
+	known, now := lists.ByKey(earlier, func(e state.Verification) int { return e.Part }), v.Now()
 	oldest := 1
 	for part := 1; part <= snapshot.Parts; part++ {
 		if !known[oldest].At.IsZero() && (known[part].At.IsZero() || wait.NewestFirst(known[part].At, known[oldest].At, now) > 0) {
