@@ -23,6 +23,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -294,8 +295,7 @@ func (a *applier) leftovers(known func(domain string) bool) ([]string, error) {
 		return pools, nil
 	}
 	hosts, err := a.web.UnknownSites(known)
-	list := slices.Sorted(slices.Values(append(hosts, pools...)))
-	return slices.Compact(list), err
+	return lists.Unique(append(hosts, pools...)), err
 }
 
 // writeCertificates writes the certificates of the specs that are missing here, or differ.

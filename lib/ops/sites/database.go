@@ -94,9 +94,8 @@ func (e *Editor) checkNamesFree(ctx context.Context, content *database.Content, 
 			if err == nil && claimed[name] {
 				err = fault.New(fault.Usage, "two users cannot both have a database named %s", name)
 			}
-			if claimed[name] = true; err != nil {
-				wrong.Add(fault.Errorf("site %s: %w", s.Domain, err))
-			}
+			claimed[name] = true
+			wrong.Add(fault.Wrap(err, "site %s", s.Domain))
 		}
 	}
 	return wrong.Join()
@@ -153,11 +152,10 @@ func (ch *Change) makeDatabases(ctx context.Context) error {
 }
 
 // LoginWarnings returns a warning for each file of the user's own that was not replaced by the login.
-func LoginWarnings(files []string) (warnings []string) {
-	for _, name := range files {
-		warnings = append(warnings, name+" belongs to the user, so the database login was not written to it")
-	}
-	return warnings
+func LoginWarnings(files []string) []string {
+	return lists.Map(files, func(name string) string {
+		return name + " belongs to the user, so the database login was not written to it"
+	})
 }
 
 // undoDatabases drops the databases that a failed change of these users has created, removes their login files, and
@@ -261,7 +259,7 @@ func (e *Editor) dropDatabase(ctx context.Context, server *database.Server, cont
 	if purge {
 		_ = os.Remove(filepath.Join("/", e.Root, database.DumpOf(of))) // there may be none
 	} else {
-		done := e.slow("dump database " + of.Name)
+		done := e.AnnounceIfSlow("dump database " + of.Name)
 		broken, err := server.Dump(ctx, of, content)
 		done()
 		if WarnBroken(e.applier.warnf, of.Name, broken); err != nil {

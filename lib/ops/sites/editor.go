@@ -52,7 +52,6 @@ type Editor struct {
 	applier *applier
 	webName string // of Web, "" for none
 	lock    *os.File
-	slow    func(step string) (done func())
 }
 
 // Lock takes the lock for changing sites, and finishes or undoes what a killed process has left half done. It
@@ -94,7 +93,7 @@ func open(ctx context.Context, server *local.Server, lock *os.File) (*Editor, er
 	if err != nil {
 		return nil, err
 	}
-	editor := &Editor{Server: server, webName: name, lock: lock, slow: server.AnnounceIfSlow}
+	editor := &Editor{Server: server, webName: name, lock: lock}
 	if editor.applier, err = newApplier(server, name, lock); err != nil {
 		return nil, err
 	}

@@ -22,6 +22,7 @@ import (
 	"iwx/lib/site/webmodule"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // needs lists what a change needs on every server.
@@ -225,15 +226,13 @@ func (need *needs) check(ctx context.Context, s *local.Server) (warnings []strin
 	warnings = slices.Concat(warnings, need.unenforced(s, nodes), need.withoutAccess(nodes))
 	for i := range nodes {
 		if n := &nodes[i]; n.QueueState() == cluster.StateUnreachable {
-			if need.rejectsWildcards(n) {
-				wrong.Add(need.knowsNoWildcards(n.Name))
-			}
+			wrong.Add(need.checkWildcards(n))
 			wrong.Add(need.checkOwn(n))
 		}
 	}
 	nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool {
 		modules, parts := need.lacks(&n)
-		return n.QueueState() == cluster.StateUnreachable || !need.rejectsWildcards(&n) && need.checkOwn(&n) == nil && (n.Status.Sites == nil ||
+		return n.QueueState() == cluster.StateUnreachable || need.checkWildcards(&n) == nil && need.checkOwn(&n) == nil && (n.Status.Sites == nil ||
 			modules == nil && parts == nil && len(need.relevant(n.Status.Sites.MissingPrerequisites)) == 0)
 	})
 	if len(nodes) == 0 {
@@ -244,9 +243,7 @@ func (need *needs) check(ctx context.Context, s *local.Server) (warnings []strin
 		return nil, err
 	}
 	for _, a := range answers {
-		if need.rejectsWildcards(a.Node) {
-			wrong.Add(need.knowsNoWildcards(a.Server))
-		}
+		wrong.Add(need.checkWildcards(a.Node))
 		wrong.Add(need.checkOwn(a.Node))
 		modules, parts := need.lacks(a.Node)
 		if modules != nil {
@@ -278,8 +275,13 @@ func hasPHP(n *cluster.Node, part string) bool {
 	return slices.Contains(has, part) || n.Status.SiteFormat >= site.FormatNewerPHP && phpfpm.Has(has, part)
 }
 
-// rejectsWildcards reports whether a node would halt at the change, since its version rejects wildcards.
-func (need *needs) rejectsWildcards(n *cluster.Node) bool { return need.wild != "" && isOld(n) }
+// checkWildcards fails if a node would halt at the change, since its version rejects wildcards.
+func (need *needs) checkWildcards(n *cluster.Node) error {
+	if need.wild == "" || !isOld(n) {
+		return nil
+	}
+	return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support wildcards", need.wild, n.Name), "upgrade iwx on %s", n.Name)
+}
 
 // lacks returns the modules of the web server and the parts of PHP-FPM that a node lacks. It leaves out
 // what the node has not reported. A node without any PHP-FPM reports that in MissingPrerequisites.
@@ -301,18 +303,10 @@ func (need *needs) lacks(n *cluster.Node) (modules, parts []string) {
 	return modules, parts
 }
 
-func (need *needs) knowsNoWildcards(server string) error {
-	return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support wildcards", need.wild, server), "upgrade iwx on %s", server)
-}
-
 // relevant returns the part of lacking that this change needs.
-func (need *needs) relevant(lacking []site.MissingPrerequisite) (list []site.MissingPrerequisite) {
-	for _, l := range lacking {
-		if l.Name == prereq.NamePHP && need.php != "" || l.Name == prereq.NameDNS && need.zones || l.Name == prereq.NameSFTP && need.sftp {
-			list = append(list, l)
-		}
-	}
-	return list
+func (need *needs) relevant(lacking []site.MissingPrerequisite) []site.MissingPrerequisite {
+	needed := map[string]bool{prereq.NamePHP: need.php != "", prereq.NameDNS: need.zones, prereq.NameSFTP: need.sftp}
+	return lists.Filter(lacking, func(l site.MissingPrerequisite) bool { return needed[l.Name] })
 }
 
 // NewestPHP returns the newest version of PHP whose sites all servers can run, "" if there is none.

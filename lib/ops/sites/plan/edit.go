@@ -41,9 +41,7 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 		return err
 	}
 
-	if v.Template != "" {
-		s.Template = v.Template
-	}
+	s.Template = cmp.Or(v.Template, s.Template)
 	switch {
 	case v.Shell:
 		s.Shell = site.LoginShell
@@ -68,21 +66,18 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 		return err
 	}
 	// For a site that has a database, --database repairs its login.
-	if v.NewDatabasePassword {
-		if err := p.rotatePassword(s); err != nil {
-			return err
+	switch {
+	case v.NewDatabasePassword:
+		err = p.rotatePassword(s)
+	case v.Database && s.Database != "":
+		err = p.checkLogin(s.OwnDatabase())
+	case v.Database:
+		if err = p.readUsers(); err == nil {
+			err = p.setDatabase(s)
 		}
-	} else if v.Database && s.Database != "" {
-		if err := p.checkLogin(s.OwnDatabase()); err != nil {
-			return err
-		}
-	} else if v.Database {
-		if err := p.readUsers(); err != nil {
-			return err
-		}
-		if err := p.setDatabase(s); err != nil {
-			return err
-		}
+	}
+	if err != nil {
+		return err
 	}
 
 	// Set the certificate, or check that the present one can cover the new aliases.

@@ -45,11 +45,7 @@ func (r *Request) Parse(ctx context.Context, by local.Caller) {
 		r.Errors.Add(fault.Errorf("%salias of %s: %w", r.Where, s.Domain, err))
 	}
 	namesValid := err == nil
-	check := func(err error) {
-		if err != nil {
-			r.Errors.Add(fault.Errorf("%ssite %s: %w", r.Where, cmp.Or(s.Domain, r.Domain), err))
-		}
-	}
+	check := func(err error) { r.Errors.Add(fault.Wrap(err, "%ssite %s", r.Where, cmp.Or(s.Domain, r.Domain))) }
 	if r.User != "" {
 		check(site.CheckUser(r.User))
 	}

@@ -114,9 +114,8 @@ func checkRules(ctx context.Context, server *local.Server, domain string) (list 
 		}
 		list = append(list, foreignPHP(&row.Site, settings)...)
 		if rules := Ignored(&row.Spec, settings); rules != nil {
-			one := condition.Condition{Kind: condition.KindSites, Item: row.Domain, State: "open", Severity: condition.Warning}
-			one.Detail, one.Hint = NotClosed(row.Domain, rules)
-			list = append(list, one)
+			what, hint := NotClosed(row.Domain, rules)
+			list = append(list, siteWarning(&row.Site, "open", what, hint))
 		} else if IgnoresRewrites(&row.Spec, settings) {
 			rewriting = append(rewriting, row.Domain)
 		}

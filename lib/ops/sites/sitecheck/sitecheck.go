@@ -118,18 +118,14 @@ type survey struct {
 	now     time.Time
 }
 
-// expected returns the last entry of the queue about the sites, and the digest of what nodes that
+// expected returns the last entry of the queue about the sites, and the digests of what nodes that
 // have run it should have.
-func expected(rows []state.SiteRow) (last uint64, digest string) {
+func expected(rows []state.SiteRow) (last uint64, digest, access string) {
 	specs := make([]site.Spec, len(rows))
 	for i := range rows {
 		specs[i], last = rows[i].Spec, max(last, rows[i].Seq)
 	}
-	return last, site.Digest(specs)
-}
-
-func accessDigest(rows []state.SiteRow) string {
-	return site.AccessDigest(lists.Map(rows, func(row state.SiteRow) site.Spec { return row.Spec }))
+	return last, site.Digest(specs), site.AccessDigest(specs)
 }
 
 // Ask has servers check their sites, all at once, and returns their answers, the manager's first.
@@ -156,9 +152,8 @@ func Ask(ctx context.Context, server *local.Server, targets *Servers, timeout ti
 	if err != nil {
 		return nil, err
 	}
-	_, digest := expected(before)
-	s.access = accessDigest(after)
-	if s.last, s.digest = expected(after); s.digest != digest || s.access != accessDigest(before) {
+	_, digest, access := expected(before)
+	if s.last, s.digest, s.access = expected(after); s.digest != digest || s.access != access {
 		s.digest = ""
 	}
 	if server.Config.Database.Server == "" && !slices.ContainsFunc(after, func(row state.SiteRow) bool { return row.Password != "" }) {

@@ -126,10 +126,10 @@ func TestExpected(t *testing.T) {
 		{Spec: site.Spec{Site: site.Site{Domain: "a.example"}}, Seq: 3},
 		{Spec: site.Spec{Site: site.Site{Domain: "b.example"}, Deleted: true}, Seq: 5},
 	}
-	if last, digest := expected(rows); last != 5 || digest != site.Digest([]site.Spec{rows[0].Spec}) {
+	if last, digest, _ := expected(rows); last != 5 || digest != site.Digest([]site.Spec{rows[0].Spec}) {
 		t.Errorf("%d, %s", last, digest)
 	}
-	if last, digest := expected(nil); last != 0 || digest == "" {
+	if last, digest, _ := expected(nil); last != 0 || digest == "" {
 		t.Errorf("%d, %q", last, digest)
 	}
 }

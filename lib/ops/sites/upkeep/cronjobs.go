@@ -14,6 +14,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/crontab"
 	"iwx/lib/site/job"
+	"iwx/lib/state"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
@@ -78,9 +79,7 @@ func (j *CronJobs) Run(ctx context.Context) error {
 				if err != nil {
 					return err
 				}
-				for i := range sites {
-					specs = append(specs, sites[i].Spec)
-				}
+				specs = state.Specs(sites)
 			}
 			hadLease, seen = hasLease, current
 			return j.cron.Put(specs)

@@ -18,6 +18,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // Candidate is a virtual host that could become a site.
@@ -297,11 +298,7 @@ func (i *Importer) findLost(cand *Candidate, spec *site.Spec, access map[string]
 	cand.Mounted = successor.Root != root
 	lost, err := i.Existing.Lost(&cand.Website, successor)
 	cand.addObstacle(err)
-	for _, text := range lost {
-		if !slices.Contains(cand.Unsupported, text) {
-			cand.Unsupported = append(slices.Clip(cand.Unsupported), text)
-		}
-	}
+	cand.Unsupported = lists.AppendNew(slices.Clip(cand.Unsupported), lost...)
 }
 
 // readContent surveys the document root of a candidate, and sets its Content and Owner. A document root that
@@ -404,9 +401,7 @@ func (i *Importer) checkDirectives(cand *Candidate) {
 	var flags []string
 	for _, text := range lost {
 		name, _, _ := strings.Cut(text, " ")
-		if flag := "--drop " + queue.Quote(name); !slices.Contains(flags, flag) {
-			flags = append(flags, flag)
-		}
+		flags = lists.AppendNew(flags, "--drop "+queue.Quote(name))
 	}
 	const most = 8
 	cand.addObstacle(fault.New(fault.Failed, "template %s does not support: %s", i.options.Template, human.JoinAtMost(lost, most)), flags...)

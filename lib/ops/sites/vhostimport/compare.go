@@ -296,11 +296,9 @@ func (i *Importer) change(p *plan.Plan, spec *site.Spec, cand *Candidate, scratc
 
 // questions returns the requests for all pages.
 func (m *model) questions() []vhost.Question {
-	list := make([]vhost.Question, len(m.pages))
-	for n, one := range m.pages {
-		list[n] = vhost.Question{At: m.Address(), Host: m.Site.Domain, Path: (&url.URL{Path: one.path}).EscapedPath(), TLS: m.Certificate != "", User: one.user}
-	}
-	return list
+	return lists.Map(m.pages, func(one probedPath) vhost.Question {
+		return vhost.Question{At: m.Address(), Host: m.Site.Domain, Path: (&url.URL{Path: one.path}).EscapedPath(), TLS: m.Certificate != "", User: one.user}
+	})
 }
 
 // keepAnswers sets the start pages, closed paths and handling of missing pages of the new site so that it answers like the
@@ -332,10 +330,7 @@ func (m *model) keepAnswers(names []string, virtualHost string) {
 		}
 		return 1
 	})
-	m.request.Site.Index = nil
-	for _, n := range order {
-		m.request.Site.Index = append(m.request.Site.Index, names[n])
-	}
+	m.request.Site.Index = lists.Map(order, func(n int) string { return names[n] })
 	m.request.Site.Closed = m.closedPatterns(virtualHost)
 	m.request.Site.NotFound = m.files["index.php"] && m.Site.PHP != "" && shown("/"+absentInside) == "404"
 }
