@@ -146,39 +146,25 @@ func (s *Server) rehearseInNamespaces(ctx context.Context, scratch string, r *Re
 // scratch, and returns its path. It hides the files that the server should not read, if need be by mounting
 // an empty file over them. mounted is true if Apache reads the sites through a mount.
 func (s *Server) rehearsalConfig(scratch string, r *Rehearsal, mounted bool) (config string, err error) {
-	// Write the virtual hosts beside links to the others.
-	sites := filepath.Join(scratch, "sites")
-	if err := os.Mkdir(sites, 0o755); err != nil {
-		return "", err
-	}
 	unlinked, hidden, err := s.howToHide(r.Hidden)
 	if err != nil {
 		return "", err
 	}
-	// Their names stay: Apache refuses an Include that matches no file.
+	texts := map[string]string{}
 	for name := range unlinked {
-		if err := os.WriteFile(filepath.Join(sites, name), nil, 0o644); err != nil {
-			return "", err
-		}
+		texts[name] = "" // Their names stay: Apache refuses an Include that matches no file.
 	}
 	for _, c := range r.Changes {
-		name := filepath.Base(s.File(c.Domain))
-		unlinked[name] = true
 		text := s.WithAddresses(WithRoot(s.Root, c.Text), r.Shared)
 		if mounted {
 			text = throughMount(text, r.Parent)
 		}
-		if err := os.WriteFile(filepath.Join(sites, name), []byte(text), 0o644); err != nil {
-			return "", err
-		}
+		texts[filepath.Base(s.File(c.Domain))] = text
 		for _, file := range c.Replaced {
 			hidden = append(hidden, file.From)
 		}
 	}
-	if err := linkFiles(s.belowRoot(s.sites), sites, func(name string) bool { return !unlinked[name] }); err != nil {
-		return "", err
-	}
-	if config, err = s.copyConfig(scratch, sites); err != nil {
+	if config, err = s.copyConfig(scratch, texts, func(string) bool { return true }); err != nil {
 		return "", err
 	}
 	empty := filepath.Join(scratch, "empty")

@@ -323,23 +323,12 @@ var hasHost = input.Pattern(`(?im)^\s*(<VirtualHost\b|server\s*\{)`)
 // start starts a second web server with the real configuration, in which text is the only virtual host of
 // the sites' directory. It sets t.at, and returns a function that ends the server.
 func (t *trial) start(ctx context.Context, text string) (stop func(), err error) {
-	sites := filepath.Join(t.dir, "sites")
-	if err := os.Mkdir(sites, 0o755); err != nil {
-		return nil, err
-	}
-	if err := os.WriteFile(filepath.Join(sites, "iwx-sample.example.conf"), []byte(text), 0o644); err != nil {
-		return nil, err
-	}
 	// Keep the files without a virtual host: on Enterprise Linux, packages put general settings there.
 	from := t.server.belowRoot(t.server.sites)
-	err = linkFiles(from, sites, func(name string) bool {
+	config, err := t.server.copyConfig(t.dir, map[string]string{"iwx-sample.example.conf": text}, func(name string) bool {
 		text, err := os.ReadFile(filepath.Join(from, name))
 		return err == nil && !strings.Contains(name, filePrefix) && strings.HasSuffix(name, fileSuffix) && !hasHost().Match(text)
 	})
-	if err != nil {
-		return nil, err
-	}
-	config, err := t.server.copyConfig(t.dir, sites)
 	if err != nil {
 		return nil, err
 	}

@@ -238,37 +238,42 @@ func setAside(file site.HiddenFile, aside bool) (err error) {
 //
 // Even in a test, apache2 and httpd run the modules in the configuration, and nginx opens its logs.
 func (s *Server) TestChanges(ctx context.Context, scratch string, changes []Change) error {
-	sites := filepath.Join(scratch, "sites")
-	if err := os.Mkdir(sites, 0o755); err != nil {
-		return err
-	}
-	changed := map[string]bool{}
+	texts, removed := map[string]string{}, map[string]bool{}
 	for _, c := range changes {
-		name := filepath.Base(s.File(c.Domain))
-		changed[name] = true
-		if c.Text != "" {
-			if err := os.WriteFile(filepath.Join(sites, name), []byte(WithRoot(s.Root, c.Text)), 0o644); err != nil {
-				return err
-			}
+		if name := filepath.Base(s.File(c.Domain)); c.Text == "" {
+			removed[name] = true
+		} else {
+			texts[name] = WithRoot(s.Root, c.Text)
 		}
 	}
-	if err := linkFiles(s.belowRoot(s.sites), sites, func(name string) bool { return !changed[name] }); err != nil {
-		return err
-	}
-	config, err := s.copyConfig(scratch, sites)
+	config, err := s.copyConfig(scratch, texts, func(name string) bool { return !removed[name] })
 	if err != nil {
 		return err
 	}
 	if err := s.testConfigFile(ctx, config); err != nil {
-		text := strings.NewReplacer(sites+"/", "", config, s.belowRoot(s.config)).Replace(err.Error())
+		text := strings.NewReplacer(filepath.Join(scratch, "sites")+"/", "", config, s.belowRoot(s.config)).Replace(err.Error())
 		return &fault.Error{Code: fault.CodeOf(err), Hint: fault.HintOf(err), Err: errors.New(text)}
 	}
 	return nil
 }
 
-// copyConfig copies the server's main configuration file to scratch, and returns the path of the copy. The
-// copy includes the directory sites in place of the real directory of virtual hosts.
-func (s *Server) copyConfig(scratch, sites string) (string, error) {
+// copyConfig copies the server's main configuration file to scratch, and returns the path of the copy. In place of
+// the real directory of virtual hosts, the copy includes scratch/sites. That has texts, by the names of their files,
+// and links to those other files of the real directory that keep accepts.
+func (s *Server) copyConfig(scratch string, texts map[string]string, keep func(name string) bool) (string, error) {
+	sites := filepath.Join(scratch, "sites")
+	if err := os.Mkdir(sites, 0o755); err != nil {
+		return "", err
+	}
+	for name, text := range texts {
+		if err := os.WriteFile(filepath.Join(sites, name), []byte(text), 0o644); err != nil {
+			return "", err
+		}
+	}
+	if err := linkFiles(s.belowRoot(s.sites), sites, func(name string) bool { _, written := texts[name]; return !written && keep(name) }); err != nil {
+		return "", err
+	}
+
 	text, err := os.ReadFile(s.belowRoot(s.config))
 	if err != nil {
 		return "", err
@@ -293,10 +298,10 @@ func (s *Server) copyConfig(scratch, sites string) (string, error) {
 
 // linkFiles links the files of a directory in another, if want accepts their names.
 func linkFiles(from, to string, want func(name string) bool) error {
-	entries, err := os.ReadDir(from)
-	for _, e := range entries {
-		if want(e.Name()) {
-			err = errors.Join(err, os.Symlink(filepath.Join(from, e.Name()), filepath.Join(to, e.Name())))
+	names, err := site.FileNames(from)
+	for _, name := range names {
+		if want(name) {
+			err = errors.Join(err, os.Symlink(filepath.Join(from, name), filepath.Join(to, name)))
 		}
 	}
 	return err

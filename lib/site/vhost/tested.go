@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +17,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // Apache needs seconds to test thousands of virtual hosts. Most of them are self-contained: the result for one
@@ -195,16 +195,8 @@ func (s *Server) queryOnly(ctx context.Context, names []string, args ...string) 
 		return "", err
 	}
 	defer os.RemoveAll(scratch)
-	sites := filepath.Join(scratch, "sites")
-	if err := os.Mkdir(sites, 0o755); err != nil {
-		return "", err
-	}
-	for _, name := range names {
-		if err := os.Symlink(filepath.Join(s.belowRoot(s.sites), name), filepath.Join(sites, name)); err != nil {
-			return "", err
-		}
-	}
-	config, err := s.copyConfig(scratch, sites)
+	kept := lists.Set(names)
+	config, err := s.copyConfig(scratch, nil, func(name string) bool { return kept[name] })
 	if err != nil {
 		return "", err
 	}
