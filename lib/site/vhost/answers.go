@@ -16,12 +16,12 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/site/sandbox"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
@@ -86,24 +86,16 @@ func (s *Server) Rehearse(ctx context.Context, r *Rehearsal) (answers []Answer, 
 	if err := os.Chmod(scratch, 0o711); err != nil {
 		return nil, err
 	}
-	ended := make(chan error, 1)
-	go func() {
-		ended <- panics.Catch(func() error {
-			runtime.LockOSThread() // never unlocked: the thread and its namespaces end with the goroutine
-			if err := unshareNetwork(); err != nil {
-				return err
-			}
-			if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
-				return fmt.Errorf("mount namespace: %w", err)
-			}
-			if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
-				return fmt.Errorf("mount namespace: %w", err)
-			}
-			answers, err = s.rehearseInNamespaces(ctx, scratch, r)
+	err = sandbox.OnOwnThread(func() error {
+		if err := unshareNetwork(); err != nil {
 			return err
-		})
-	}()
-	err = <-ended
+		}
+		if err := unshareMounts(); err != nil {
+			return err
+		}
+		answers, err = s.rehearseInNamespaces(ctx, scratch, r)
+		return err
+	})
 	return answers, err
 }
 
@@ -212,25 +204,33 @@ func (s *Server) mountForRehearsal(r *Rehearsal, mounted bool) error {
 	if !mounted {
 		return nil
 	}
-	mountPoint := MountRoot + r.Parent
+	return mountWithoutLinks(r.Parent)
+}
+
+// unshareMounts moves this thread to a new mount namespace, whose mounts no other one sees.
+func unshareMounts() error {
+	err := unix.Unshare(unix.CLONE_NEWNS)
+	if err == nil {
+		err = unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "")
+	}
+	return fault.Wrap(err, "mount namespace")
+}
+
+// mountWithoutLinks mounts a directory of sites below MountRoot with nosymfollow, as MountSites does.
+func mountWithoutLinks(dir string) error {
+	mountPoint := MountRoot + dir
 	if err := os.MkdirAll(mountPoint, 0o755); err != nil {
 		return err
 	}
-	if err := bind(r.Parent, mountPoint); err != nil {
+	if err := bind(dir, mountPoint); err != nil {
 		return err
 	}
-	if err := unix.Mount("", mountPoint, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_NOSYMFOLLOW, ""); err != nil {
-		return fmt.Errorf("mount %s: %w", mountPoint, err)
-	}
-	return nil
+	return fault.Wrap(unix.Mount("", mountPoint, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_NOSYMFOLLOW, ""), "mount %s", mountPoint)
 }
 
 // bind shows a file or directory at another path.
 func bind(source, target string) error {
-	if err := unix.Mount(source, target, "", unix.MS_BIND, ""); err != nil {
-		return fmt.Errorf("mount %s: %w", target, err)
-	}
-	return nil
+	return fault.Wrap(unix.Mount(source, target, "", unix.MS_BIND, ""), "mount %s", target)
 }
 
 // hideFiles hides all files below dir by mounting a tmpfs over it. It makes dir and two levels of its

@@ -186,29 +186,13 @@ func (t *trial) mount() error {
 	if err := os.MkdirAll(MountRoot, 0o755); err != nil {
 		return err
 	}
-	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
-		return fmt.Errorf("mount namespace: %w", err)
+	if err := unshareMounts(); err != nil {
+		return err
 	}
-	mountPoint := MountRoot + t.parent
-	for _, m := range []struct {
-		source, target, kind string
-		flags                uintptr
-	}{
-		{"", "/", "", unix.MS_REC | unix.MS_PRIVATE},
-		{"iwx", MountRoot, "tmpfs", 0},
-		{t.parent, mountPoint, "", unix.MS_BIND},
-		{"", mountPoint, "", unix.MS_BIND | unix.MS_REMOUNT | unix.MS_NOSYMFOLLOW},
-	} {
-		if m.flags == unix.MS_BIND {
-			if err := os.MkdirAll(mountPoint, 0o755); err != nil {
-				return err
-			}
-		}
-		if err := unix.Mount(m.source, m.target, m.kind, m.flags, ""); err != nil {
-			return fmt.Errorf("mount %s: %w", m.target, err)
-		}
+	if err := unix.Mount("iwx", MountRoot, "tmpfs", 0, ""); err != nil {
+		return fmt.Errorf("mount %s: %w", MountRoot, err)
 	}
-	return nil
+	return mountWithoutLinks(t.parent)
 }
 
 // trial is a server under attack.
