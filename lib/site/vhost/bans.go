@@ -16,12 +16,9 @@ func (s *Server) Bans(networks []netip.Prefix) Change {
 	switch {
 	case len(networks) == 0:
 	case s.Syntax == "nginx":
-		each := func(format string) string {
-			return lists.Join(Addresses(networks), "", func(network string) string { return fmt.Sprintf(format, network) })
-		}
 		// With the PROXY protocol, the visitor's address is only in a variable, which the virtual hosts set and test.
-		c.Text = clientsNotice + each("deny %s;\n")
-		c.Text += "map $pid $iwx_client { default $remote_addr; }\ngeo $iwx_client $iwx_banned {\n" + each("%s 1;\n") + "}\n"
+		c.Text = clientsNotice + eachNetwork("deny %s;\n", networks)
+		c.Text += "map $pid $iwx_client { default $remote_addr; }\ngeo $iwx_client $iwx_banned {\n" + eachNetwork("%s 1;\n", networks) + "}\n"
 	default:
 		c.Text = clientsNotice + fmt.Sprintf(`<If "%s || -n reqenv('IWX_VISITOR') && %s">
 	Redirect 403

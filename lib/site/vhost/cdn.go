@@ -19,9 +19,6 @@ const lastAddress = `(?:^|[ ,])(?|((?:[0-9]+[.]){3}[0-9]+)(?::[0-9]+)?|[[]?((?:[
 //
 // A balancer is trusted with the scheme only if it is in both lists, since others pass on the visitor's own header.
 func (s *Server) BehindCDN(balancers, cdn []netip.Prefix) Change {
-	each := func(format string, list []netip.Prefix) string {
-		return lists.Join(Addresses(list), "", func(network string) string { return fmt.Sprintf(format, network) })
-	}
 	endsTLS := func(p netip.Prefix) bool { return slices.Contains(cdn, p) }
 	if s.Syntax == "nginx" {
 		balancers = slices.DeleteFunc(slices.Clone(balancers), endsTLS)
@@ -33,13 +30,13 @@ geo $iwx_last $iwx_hop { %[2]s}
 geo $realip_remote_addr $iwx_peer { %[2]s%s}
 map $iwx_remote:$iwx_last $iwx_visitor { "~^cdn:." $iwx_last; }
 map $iwx_peer:$iwx_hop:$http_x_forwarded_proto $iwx_secure { "~^(?:cdn:[a-z]*|lb:cdn):https(?:, *https)*$" on; }
-`, lastAddress, each("%s cdn;\n", cdn), each("%s lb;\n", balancers))
+`, lastAddress, eachNetwork("%s cdn;\n", cdn), eachNetwork("%s lb;\n", balancers))
 		return c
 	}
 	// mod_remoteip notes the trusted proxies that a request has passed, but not the internal ones.
 	return Change{Domain: forwardedFile, Text: clientsNotice + s.remoteIP() + "RemoteIPHeader X-Forwarded-For\n" +
-		each("RemoteIPInternalProxy %s\n", balancers) + each("RemoteIPTrustedProxy %s\nSetEnvIfExpr \"-R '%[1]s'\" IWX_CDN\n", cdn) +
-		each(`SetEnvIfExpr "%%{CONN_REMOTE_ADDR} -ipmatch '%s' && req_novary('X-Forwarded-Proto') =~ /^https(, *https)*$/" IWX_SECURE`+"\n",
+		eachNetwork("RemoteIPInternalProxy %s\n", balancers) + eachNetwork("RemoteIPTrustedProxy %s\nSetEnvIfExpr \"-R '%[1]s'\" IWX_CDN\n", cdn) +
+		eachNetwork(`SetEnvIfExpr "%%{CONN_REMOTE_ADDR} -ipmatch '%s' && req_novary('X-Forwarded-Proto') =~ /^https(, *https)*$/" IWX_SECURE`+"\n",
 			lists.Filter(balancers, endsTLS)) +
 		`SetEnvIfExpr "-n reqenv('IWX_CDN') && req_novary('X-Forwarded-For') =~ /` + lastAddress + `/" IWX_VISITOR=$1
 SetEnvIfExpr "(-n reqenv('IWX_CDN') || -n note('remoteip-proxy-ip-list')) && req_novary('X-Forwarded-Proto') =~ /^https(, *https)*$/" IWX_SECURE

@@ -16,6 +16,7 @@ import (
 	"iwx/lib/site/webconf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -33,7 +34,7 @@ func (s *Server) Forwarded(balancers []netip.Prefix) Change {
 	case len(balancers) == 0:
 		return Change{Domain: forwardedFile}
 	case s.Syntax == "nginx":
-		return Change{Domain: forwardedFile, Text: clientsNotice + realIPFrom(balancers) + "real_ip_header X-Forwarded-For;\n"}
+		return Change{Domain: forwardedFile, Text: clientsNotice + eachNetwork(realIPFrom, balancers) + "real_ip_header X-Forwarded-For;\n"}
 	}
 	return Change{Domain: forwardedFile, Text: clientsNotice + s.remoteIP() +
 		"RemoteIPHeader X-Forwarded-For\nRemoteIPInternalProxy " + strings.Join(Addresses(balancers), " ") + "\n"}
@@ -49,13 +50,12 @@ func (s *Server) Passthrough(on bool) Change {
 	return c
 }
 
-// realIPFrom returns the balancers for ngx_http_realip_module.
-func realIPFrom(balancers []netip.Prefix) string {
-	var b strings.Builder
-	for _, from := range Addresses(balancers) {
-		b.WriteString("set_real_ip_from " + from + ";\n")
-	}
-	return b.String()
+// realIPFrom is the line for a balancer in ngx_http_realip_module.
+const realIPFrom = "set_real_ip_from %s;\n"
+
+// eachNetwork repeats a format for each of the networks.
+func eachNetwork(format string, list []netip.Prefix) string {
+	return lists.Join(Addresses(list), "", func(network string) string { return fmt.Sprintf(format, network) })
 }
 
 // remoteIP returns directives that load mod_remoteip, unless a2enmod(8) has enabled it.
@@ -93,7 +93,7 @@ func (s *Server) Proxied(addr netip.AddrPort, balancers []netip.Prefix) Change {
 	case s.Syntax == "nginx":
 		_, http2 := s.http2()
 		return Change{Domain: proxiedFile, Text: clientsNotice + fmt.Sprintf("listen %s ssl%s proxy_protocol;\n", addr, http2) +
-			realIPFrom(balancers) + "real_ip_header proxy_protocol;\n"}
+			eachNetwork(realIPFrom, balancers) + "real_ip_header proxy_protocol;\n"}
 	}
 	return Change{Domain: proxiedFile, Text: clientsNotice + s.remoteIP() + fmt.Sprintf(`Listen %s
 <VirtualHost *:%d>

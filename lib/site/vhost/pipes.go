@@ -33,10 +33,7 @@ func (s *Server) FreeWorkers() (pipes []string, err error) {
 		return nil, err
 	}
 	for _, worker := range workers {
-		threads, err := filepath.Glob("/proc/" + worker + "/task/*")
-		if err != nil {
-			return pipes, err
-		}
+		threads, _ := filepath.Glob("/proc/" + worker + "/task/*") // the pattern is valid
 		for _, thread := range threads {
 			path := openedPath(thread)
 			if path == "" {

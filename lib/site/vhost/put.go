@@ -15,6 +15,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // Change is the new virtual host of a domain.
@@ -107,10 +108,7 @@ func (s *Server) save(changes []Change) error {
 	if err != nil {
 		return err
 	}
-	saved := map[string]bool{}
-	for _, old := range loaded.Changes {
-		saved[old.Domain] = true
-	}
+	saved := lists.Set(lists.Map(loaded.Changes, func(c Change) string { return c.Domain }))
 	certificate := regexp.MustCompile(regexp.QuoteMeta(host.At(s.Root).Certificates) + `/[0-9a-f]{32}\.pem`)
 	var old []Change
 	for _, c := range changes {

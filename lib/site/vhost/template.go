@@ -54,10 +54,7 @@ func Templates(root string) (list []Template, err error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	builtinFiles, err := builtin.ReadDir("template")
-	if err != nil {
-		return nil, err
-	}
+	builtinFiles, _ := builtin.ReadDir("template") // it is embedded
 	for _, e := range append(customFiles, builtinFiles...) {
 		names[e.Name()] = true
 	}

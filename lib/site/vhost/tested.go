@@ -151,10 +151,7 @@ const containedDirectives = `<virtualhost <directory <directorymatch <location <
 
 // containedLines returns the sets of containedDirectives and of the lines of the built-in template.
 var containedLines = sync.OnceValues(func() (directives, lines map[string]bool) {
-	directives, lines = map[string]bool{}, map[string]bool{}
-	for _, name := range strings.Fields(containedDirectives) {
-		directives[name] = true
-	}
+	directives, lines = lists.Set(strings.Fields(containedDirectives)), map[string]bool{}
 	text, _ := builtin.ReadFile("template/default.apache") // it is embedded
 	for line := range strings.Lines(string(text)) {
 		lines[strings.TrimSpace(line)] = true
