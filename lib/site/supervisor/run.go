@@ -27,6 +27,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/process"
 )
@@ -115,9 +116,7 @@ func duplicate(socket *os.File) (*os.File, error) {
 // parents returns the directories that contain those of the sites.
 func (s *Supervisor) parents() (dirs []string) {
 	for _, site := range s.sites {
-		if dir := filepath.Dir(site.Dir); !slices.Contains(dirs, dir) {
-			dirs = append(dirs, dir)
-		}
+		dirs = lists.AppendNew(dirs, filepath.Dir(site.Dir))
 	}
 	return dirs
 }

@@ -113,7 +113,7 @@ func (s *Supervisor) load(domain string, inherited map[string]*os.File) error {
 	}
 	old := s.sites[domain]
 	if old != nil && !reflect.DeepEqual(old, site) {
-		s.ClearNotices(domain)
+		s.ClearNotice("*", domain)
 		delete(s.refusals, domain)
 	}
 	var wanted []unit.Service

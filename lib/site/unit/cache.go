@@ -113,7 +113,7 @@ type CacheReport struct {
 // CacheReport returns the counts of the page cache, which are zero if it does not answer.
 func (u Units) CacheReport(ctx context.Context) CacheReport {
 	var report CacheReport
-	_ = u.askCache(ctx, nil, &report, 5*time.Second) // The status reports a cache that is down.
+	_ = ask(ctx, u.CacheControl(), nil, &report, 5*time.Second) // The status reports a cache that is down.
 	return report
 }
 
@@ -149,7 +149,7 @@ const CacheService = "cache"
 
 // AskCache sends a request to the page cache of this server.
 func (u Units) AskCache(ctx context.Context, r CacheRequest) (answer CacheAnswer) {
-	err := u.askCache(ctx, r, &answer, time.Minute)
+	err := ask(ctx, u.CacheControl(), r, &answer, time.Minute)
 	if answer.Stopped = errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ECONNREFUSED); err != nil && !answer.Stopped {
 		answer.Error = "its page cache does not respond; systemctl restart " + CacheUnit
 	}
@@ -168,7 +168,7 @@ func (u Units) Trusted() []netip.Prefix {
 // loadCache has the page cache load the units of the domains. One that is not running loads all of them when it starts,
 // and one that cannot load them stops.
 func (u Units) loadCache(ctx context.Context, domains []string) error {
-	err := u.askCache(ctx, domains, &CacheReport{}, 3*time.Minute)
+	err := ask(ctx, u.CacheControl(), domains, &CacheReport{}, 3*time.Minute)
 	for _, stopped := range []error{syscall.ENOENT, syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE, io.EOF} {
 		if errors.Is(err, stopped) {
 			return nil
@@ -177,8 +177,9 @@ func (u Units) loadCache(ctx context.Context, domains []string) error {
 	return fault.Hint(fault.Wrap(err, "updating the page cache"), "systemctl restart %s", CacheUnit)
 }
 
-func (u Units) askCache(ctx context.Context, request, answer any, limit time.Duration) error {
-	return exchange(ctx, u.CacheControl(), limit, func(conn net.Conn) error {
+// ask sends a request in JSON to a control socket, and decodes the answer.
+func ask(ctx context.Context, socket string, request, answer any, limit time.Duration) error {
+	return exchange(ctx, socket, limit, func(conn net.Conn) error {
 		if err := json.NewEncoder(conn).Encode(request); err != nil {
 			return err
 		}

@@ -2,7 +2,6 @@ package unit
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net"
 	"os"
@@ -26,10 +25,12 @@ const Daemon = "iwx-sited"
 // with the error, empty on success.
 func (u Units) ControlSocket() string { return filepath.Join(u.SiteRun, "control") }
 
+// loadLimit is how long the daemon may take to load units: thousands of sites on a busy server.
+const loadLimit = 3 * time.Minute
+
 // load has the daemon load the units of the domains, and starts it if needed.
 func (u Units) load(ctx context.Context, domains []string) error {
-	const limit = 3 * time.Minute // thousands of sites on a busy server
-	ctx, cancel := fault.WithTimeout(ctx, limit, "waiting for "+Daemon)
+	ctx, cancel := fault.WithTimeout(ctx, loadLimit, "waiting for "+Daemon)
 	defer cancel()
 	// The queue ends all processes of a command with it. So where systemd cannot start the daemon, iwx-queued does.
 	if took := wait.Stopwatch(); !u.HasSystemd() && daemon.Alive(u.Reloads) {
@@ -43,28 +44,13 @@ func (u Units) load(ctx context.Context, domains []string) error {
 		if err := u.StartDaemon(ctx); err != nil {
 			return false, err
 		}
-		var err error
-		answer, err = u.ask(ctx, domains)
+		err := ask(ctx, u.ControlSocket(), domains, &answer, loadLimit)
 		return err == nil, nil // It closes the connection if it restarts meanwhile.
 	})
 	if err == nil && answer != "" {
 		err = fault.New(fault.Failed, "%s: %s", Daemon, answer)
 	}
 	return fault.ExplainTimeout(ctx, err)
-}
-
-// ask sends one request to the ControlSocket.
-func (u Units) ask(ctx context.Context, domains []string) (answer string, err error) {
-	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", u.ControlSocket())
-	if err != nil {
-		return "", err
-	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	if err = json.NewEncoder(conn).Encode(domains); err == nil {
-		err = json.NewDecoder(conn).Decode(&answer)
-	}
-	return answer, err
 }
 
 // DaemonRuns reports whether the daemon listens.

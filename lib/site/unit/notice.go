@@ -48,10 +48,7 @@ func (u Units) Note(n Notice) error {
 	return atomicfile.Write(filepath.Join(u.notices(), n.Kind+"_"+n.Domain), []byte(n.Text), 0o600)
 }
 
-// ClearNotices removes the notices of a site.
-func (u Units) ClearNotices(domain string) { u.ClearNotice("*", domain) }
-
-// ClearNotice removes those whose kind matches a pattern.
+// ClearNotice removes the notices of a site whose kind matches a pattern.
 func (u Units) ClearNotice(kind, domain string) {
 	paths, _ := filepath.Glob(filepath.Join(u.notices(), kind+"_"+domain)) // A domain has no special characters.
 	for _, path := range paths {

@@ -26,20 +26,17 @@ func (u Units) PutSelfTest(ctx context.Context, s *Site) (err error) {
 	if err != nil {
 		return err
 	}
-	return u.request(ctx, []string{SelfTest})
+	return u.request(ctx, []string{SelfTest}, loadLimit)
 }
 
 // Ping fails unless the daemon responds.
 func (u Units) Ping(ctx context.Context) error {
-	const limit = 5 * time.Second
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	return u.request(ctx, []string{})
+	return u.request(ctx, []string{}, 5*time.Second)
 }
 
-func (u Units) request(ctx context.Context, domains []string) error {
-	answer, err := u.ask(ctx, domains)
-	switch {
+func (u Units) request(ctx context.Context, domains []string, limit time.Duration) error {
+	var answer string
+	switch err := ask(ctx, u.ControlSocket(), domains, &answer, limit); {
 	case err != nil:
 		return errors.New("it is not running, or does not respond")
 	case answer != "":
