@@ -6,11 +6,9 @@ import (
 	"hash/crc32"
 	"maps"
 	"math/bits"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"iwx/lib/lb/health"
@@ -47,15 +45,7 @@ func (e *Errors) Read(ctx context.Context, now time.Time) (list []health.SiteErr
 			e.count(text, now)
 			return Line{}, false
 		}}
-		info, err := os.Stat(l.path)
-		if err != nil {
-			continue
-		}
-		end := cursor{info.Sys().(*syscall.Stat_t).Ino, info.Size()}
-		if from, known := e.next[l.path]; known && from != end {
-			end, _ = l.each(ctx, from, "", nil) // The next call continues after an error.
-		}
-		e.next[l.path] = end
+		e.next[l.path] = l.follow(ctx, e.next[l.path], "")
 	}
 	maps.DeleteFunc(e.sites, func(_ string, o *outcomes) bool { return now.Sub(o.last) > errorsLast })
 	for domain, o := range e.sites {

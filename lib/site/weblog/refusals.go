@@ -2,9 +2,7 @@ package weblog
 
 import (
 	"context"
-	"os"
 	"path/filepath"
-	"syscall"
 
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
@@ -28,14 +26,6 @@ func (r *Refusals) Read(ctx context.Context) map[string]int {
 		}
 		return Line{}, false
 	}}
-	info, err := os.Stat(l.path)
-	if err != nil {
-		return nil
-	}
-	if end := (cursor{info.Sys().(*syscall.Stat_t).Ino, info.Size()}); r.next == (cursor{}) {
-		r.next = end
-	} else if r.next != end {
-		r.next, _ = l.each(ctx, r.next, "AH00941", nil) // the next call continues
-	}
+	r.next = l.follow(ctx, r.next, "AH00941")
 	return counts
 }

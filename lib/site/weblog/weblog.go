@@ -251,6 +251,20 @@ func (l log) last(ctx context.Context, domain string, n int) (cursor, error) {
 	return end, err
 }
 
+// follow has l.parse see the lines after from that contain a text, and returns the position for the next call. From
+// the zero position, it only finds the end of the log. l.parse must accept no line.
+func (l log) follow(ctx context.Context, from cursor, text string) cursor {
+	info, err := os.Stat(l.path)
+	if err != nil {
+		return from
+	}
+	end := cursor{info.Sys().(*syscall.Stat_t).Ino, info.Size()}
+	if from != (cursor{}) && from != end {
+		end, _ = l.each(ctx, from, text, nil) // The next call continues after an error.
+	}
+	return end
+}
+
 // each calls use for every line of a site from a position on, with the position of the line, until
 // use returns false. It returns the position after the last line that it has read. It leaves out an
 // incomplete line at the end.
