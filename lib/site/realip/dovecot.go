@@ -35,8 +35,7 @@ func (d dovecot) file() string {
 
 // serves reports whether Dovecot is installed and provides the service, or has the file of put.
 func (d dovecot) serves(ctx context.Context) bool {
-	_, missing := exec.LookPath("doveconf")
-	if _, err := os.Stat(d.config()); err != nil || missing != nil {
+	if _, err := exec.LookPath("doveconf"); err != nil || !atomicfile.Exists(d.config()) {
 		return false
 	}
 	return atomicfile.Exists(d.file()) || d.speaks(ctx)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"iwx/lib/lb"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/process"
@@ -37,8 +37,7 @@ func (p postfix) config() string { return filepath.Join(p.root, "/etc/postfix") 
 // serves reports whether Postfix is installed and provides the service with smtpd(8): postscreen(8)
 // cannot run twice. It returns true if the configuration is broken, so that put reports that.
 func (p postfix) serves(ctx context.Context) bool {
-	_, missing := exec.LookPath("postconf")
-	if _, err := os.Stat(filepath.Join(p.config(), "master.cf")); err != nil || missing != nil {
+	if _, err := exec.LookPath("postconf"); err != nil || !atomicfile.Exists(filepath.Join(p.config(), "master.cf")) {
 		return false
 	}
 	entries, err := p.entries(ctx)
@@ -170,8 +169,7 @@ func (p postfix) master(ctx context.Context) (int, error) {
 // Reload has Postfix read its configuration, if it is running. Connections stay open. It signals the master as "postfix
 // reload" would, without that script's scan of the whole queue.
 func (p postfix) Reload(ctx context.Context) error {
-	_, missing := exec.LookPath("postconf")
-	if _, err := os.Stat(filepath.Join(p.config(), "main.cf")); err != nil || missing != nil {
+	if _, err := exec.LookPath("postconf"); err != nil || !atomicfile.Exists(filepath.Join(p.config(), "main.cf")) {
 		return nil // it is not installed
 	}
 	pid, err := p.master(ctx)

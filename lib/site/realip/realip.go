@@ -96,16 +96,14 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	if len(names) == 0 {
 		return "", nil
 	}
-	if item.Name == Bans || item.Name == Agents {
+	switch item.Name {
+	case Bans, Agents:
 		return "have " + strings.Join(names, " and ") + " refuse the banned visitors", nil
-	}
-	if item.Name == Trusted {
+	case Trusted:
 		return "exempt the cluster's own addresses and its proxies from the limit on logins", nil
-	}
-	if item.Name == SelfTest {
+	case SelfTest:
 		return "add the self-test's page to " + strings.Join(names, " and "), nil
-	}
-	if item.Name == DefaultHost {
+	case DefaultHost:
 		return "have " + strings.Join(names, " and ") + " refuse requests for unknown host names", nil
 	}
 	return fmt.Sprintf("configure %s to trust %s for client addresses of %s", strings.Join(names, " and "), strings.Join(vhost.Addresses(slices.Concat(spec.Balancers, spec.CDN)), ", "), item.Name), nil

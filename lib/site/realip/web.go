@@ -30,16 +30,14 @@ type web struct {
 func (w web) String() string { return w.Name }
 
 func (w web) changes(spec Spec) []vhost.Change {
-	if w.service == DefaultHost {
+	switch w.service {
+	case DefaultHost:
 		return []vhost.Change{w.DefaultHost(spec.Balancers, spec.Secure)}
-	}
-	if w.service == Bans {
+	case Bans:
 		return []vhost.Change{w.Bans(spec.Banned)}
-	}
-	if w.service == Agents {
+	case Agents:
 		return []vhost.Change{w.AgentBans(spec.Agents)}
-	}
-	if w.service == SelfTest {
+	case SelfTest:
 		return []vhost.Change{w.SelfTest(spec.Dir)}
 	}
 	if spec.CDN != nil {
