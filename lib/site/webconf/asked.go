@@ -152,13 +152,8 @@ func (x *examples) add(dir string, list []directive) {
 		}
 	}
 	for _, d := range list {
-		lastArg := ""
-		if len(d.args) > 0 {
-			lastArg = d.args[len(d.args)-1]
-		}
-		innerDir := dir
+		lastArg, innerDir := d.lastArg(), dir
 		switch {
-		case lastArg == "" && d.name == "":
 		case d.name == "location" || d.name == "files":
 			if d.firstArg() == "~" || d.firstArg() == "~*" {
 				addMatching(lastArg)

@@ -70,10 +70,7 @@ func closingRules(dir string, list []directive) (rules []Rule) {
 	})
 	for i := range list {
 		d := &list[i]
-		lastArg := ""
-		if len(d.args) > 0 {
-			lastArg = d.args[len(d.args)-1]
-		}
+		lastArg := d.lastArg()
 		// pattern has the paths that d denies. If d is a section, sectionPattern has those to which the
 		// rules in it apply; "?" if they are unknown.
 		pattern, sectionPattern, closes := everything, "", d.forbids()
@@ -127,10 +124,6 @@ func closingRules(dir string, list []directive) (rules []Rule) {
 // for a password, or turns PHP off.
 func (d *directive) forbids() bool {
 	words := strings.ToLower(strings.Join(d.args, " "))
-	last := ""
-	if len(d.args) > 0 {
-		last = strings.ToUpper(d.args[len(d.args)-1])
-	}
 	switch d.name {
 	case "require":
 		return words != "all granted"
@@ -139,7 +132,7 @@ func (d *directive) forbids() bool {
 	case "return", "redirect", "redirectmatch":
 		return slices.Contains([]string{"401", "403", "404", "410", "444", "gone"}, strings.ToLower(d.firstArg()))
 	case "rewriterule":
-		return slices.ContainsFunc(strings.Split(strings.Trim(last, "[]"), ","), func(flag string) bool {
+		return slices.ContainsFunc(strings.Split(strings.Trim(strings.ToUpper(d.lastArg()), "[]"), ","), func(flag string) bool {
 			flag = strings.TrimSpace(flag)
 			return slices.Contains([]string{"F", "FORBIDDEN", "G", "GONE", "R=403", "R=404", "R=410"}, flag)
 		})
@@ -194,7 +187,7 @@ func locationPattern(d *directive) string {
 	if len(d.args) == 0 {
 		return "?"
 	}
-	last := d.args[len(d.args)-1]
+	last := d.lastArg()
 	switch modifier := d.firstArg(); {
 	case d.name == "locationmatch" || modifier == "~":
 		return last
@@ -229,7 +222,7 @@ func (d *directive) observable() bool {
 			return false
 		}
 	case "location", "locationmatch", "files", "filesmatch":
-		if len(d.args) == 0 || (len(d.args) > 1 || strings.HasSuffix(d.name, "match")) && !hasExamples(d.args[len(d.args)-1]) {
+		if len(d.args) == 0 || (len(d.args) > 1 || strings.HasSuffix(d.name, "match")) && !hasExamples(d.lastArg()) {
 			return false
 		}
 	default:

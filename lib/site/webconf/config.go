@@ -42,6 +42,14 @@ func (d *directive) firstArg() string {
 	return d.args[0]
 }
 
+// lastArg returns the last argument, or "".
+func (d *directive) lastArg() string {
+	if len(d.args) == 0 {
+		return ""
+	}
+	return d.args[len(d.args)-1]
+}
+
 // Limits, so that a circle of includes ends. Servers have similar ones: AP_MAX_INCLUDE_DEPTH of apache is 20.
 const (
 	maxNested = 20

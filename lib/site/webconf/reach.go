@@ -107,7 +107,7 @@ func reaches(d *directive, dir string) reach {
 	case len(d.args) == 0:
 		return nowhere
 	case d.name == "directorymatch" || len(d.args) > 1: // <Directory ~ PATTERN>
-		if ignoresLocation(d.args[len(d.args)-1], dir) {
+		if ignoresLocation(d.lastArg(), dir) {
 			return nowhere
 		}
 		return part
