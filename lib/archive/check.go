@@ -56,14 +56,6 @@ func IsDocroot(dir string) bool {
 // IsDatabaseName reports whether a database or a database user can have the name.
 func IsDatabaseName(name string) bool { return databaseName().MatchString(name) }
 
-// Privileges returns the privileges that a database user can have on a database, besides ALL.
-func Privileges() []string {
-	return []string{
-		"ALTER", "ALTER ROUTINE", "CREATE", "CREATE ROUTINE", "CREATE TEMPORARY TABLES", "CREATE VIEW", "DELETE", "DELETE HISTORY",
-		"DROP", "EVENT", "EXECUTE", "INDEX", "INSERT", "LOCK TABLES", "REFERENCES", "SELECT", "SHOW VIEW", "TRIGGER", "UPDATE",
-	}
-}
-
 // Check validates the description, and rewrites its names, hashes, keys and records in the form that the cluster
 // stores. It fails with fault.Usage. Whether a name is reserved or taken is for the cluster to decide. Zones and mail
 // domains must be at or below a name of a site, or one of a.OtherDomains or others.
@@ -290,7 +282,7 @@ func parsePrivileges(text string) (string, error) {
 	}
 	var list []string
 	for name := range strings.SplitSeq(text, ",") {
-		if name = strings.TrimSpace(name); !slices.Contains(Privileges(), name) {
+		if name = strings.TrimSpace(name); !site.IsPrivilege(name) {
 			return "", fmt.Errorf("%.100q is not a privilege on a database", name)
 		}
 		list = lists.AppendNew(list, name)

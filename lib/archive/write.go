@@ -75,9 +75,7 @@ func (w *Writer) Account(a *Account) error {
 	if err != nil {
 		return fault.New(fault.Failed, "the account %s cannot be exported: %w", a.User, err)
 	}
-	if a.OldHome != "" {
-		w.homes = append(w.homes, lists.Map(site.OldHomePaths(a.OldHome), oldHome)...)
-	}
+	w.homes = append(w.homes, lists.Map(site.OldHomePaths(a.OldHome), oldHome)...)
 	if err := w.tar.WriteHeader(&tar.Header{Name: AccountFile, Mode: 0o600, Size: int64(len(data) + 1), ModTime: time.Unix(1, 0)}); err != nil {
 		return err
 	}

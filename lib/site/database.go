@@ -99,15 +99,18 @@ func HashDatabasePassword(password string) string {
 // AllPrivileges is the value in Grants for every privilege.
 const AllPrivileges = "ALL"
 
-// privileges are those that can be granted on one database.
-const privileges = "ALL,ALL PRIVILEGES,ALTER,ALTER ROUTINE,CREATE,CREATE ROUTINE,CREATE TEMPORARY TABLES,CREATE VIEW,DELETE,DELETE HISTORY," +
+// privileges are those that can be granted on one database, besides ALL.
+const privileges = "ALTER,ALTER ROUTINE,CREATE,CREATE ROUTINE,CREATE TEMPORARY TABLES,CREATE VIEW,DELETE,DELETE HISTORY," +
 	"DROP,EVENT,EXECUTE,INDEX,INSERT,LOCK TABLES,REFERENCES,SELECT,SHOW VIEW,TRIGGER,UPDATE"
+
+// IsPrivilege reports whether name is a single privilege on a database, in upper case.
+func IsPrivilege(name string) bool { return slices.Contains(strings.Split(privileges, ","), name) }
 
 // CheckPrivileges fails unless list is a value for Grants.
 func CheckPrivileges(list string) error {
 	for privilege := range strings.SplitSeq(list, ",") {
-		if !slices.Contains(strings.Split(privileges, ","), strings.TrimSpace(privilege)) {
-			return fault.Hint(fault.New(fault.Usage, "%.50q is not a privilege on a database", strings.TrimSpace(privilege)), "use ALL, or a list such as SELECT,INSERT")
+		if privilege = strings.TrimSpace(privilege); privilege != AllPrivileges && privilege != "ALL PRIVILEGES" && !IsPrivilege(privilege) {
+			return fault.Hint(fault.New(fault.Usage, "%.50q is not a privilege on a database", privilege), "use ALL, or a list such as SELECT,INSERT")
 		}
 	}
 	return nil

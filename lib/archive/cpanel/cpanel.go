@@ -41,7 +41,7 @@ func Translate(ctx context.Context, dir string) (*archive.Account, error) {
 		return nil, err
 	}
 	defer root.Close()
-	t := &translator{tree: tree{root: root}, ctx: ctx, moved: map[string][][2]string{}, account: archive.Account{Version: archive.Version}}
+	t := &translator{tree: tree{root: root}, ctx: ctx, old: addresses{}, moved: map[string][][2]string{}, account: archive.Account{Version: archive.Version}}
 	if t.space, _, err = archive.Room(dir); err != nil {
 		return nil, err
 	}
@@ -109,8 +109,7 @@ func (t *translator) readUser() {
 	} else {
 		t.skip("cp/%s has no STARTDATE, so a newer archive cannot refresh this account", a.User)
 	}
-	t.oldHomes = append(t.oldHomes, lists.Map(t.lines("homedir_paths"), path.Clean)...)
-	t.oldHomes = append(t.oldHomes, "/home/"+a.User)
+	t.oldHomes = append(lists.Map(t.lines("homedir_paths"), path.Clean), "/home/"+a.User)
 	// Root creates a link there, so it must not be the home of somebody else.
 	if dir := t.oldHomes[0]; archive.IsOldHome(dir) && path.Base(dir) == a.User {
 		a.OldHome = dir

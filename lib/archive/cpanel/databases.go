@@ -196,7 +196,7 @@ func (t *translator) addDatabaseUser(name string, logins map[string]*login, remo
 // privilegesIn returns those privileges of a list that can apply to a database.
 func privilegesIn(text string) (list []string) {
 	for name := range strings.SplitSeq(strings.ToUpper(text), ",") {
-		if name = strings.TrimSuffix(strings.TrimSpace(name), " PRIVILEGES"); name == "ALL" || slices.Contains(archive.Privileges(), name) {
+		if name = strings.TrimSuffix(strings.TrimSpace(name), " PRIVILEGES"); name == "ALL" || site.IsPrivilege(name) {
 			list = append(list, name)
 		}
 	}

@@ -16,12 +16,9 @@ import (
 // addresses is a set of IP addresses.
 type addresses map[netip.Addr]bool
 
-func (a *addresses) add(text string) {
+func (a addresses) add(text string) {
 	if addr, err := netip.ParseAddr(text); err == nil {
-		if *a == nil {
-			*a = addresses{}
-		}
-		(*a)[addr] = true
+		a[addr] = true
 	}
 }
 
