@@ -96,10 +96,7 @@ func (s *Site) Check() error {
 	if err == nil && len(s.Keys) > MaxKeys {
 		err = fault.New(fault.Usage, "too many SSH keys: %d; the limit is %d", len(s.Keys), MaxKeys)
 	}
-	if err != nil {
-		return fault.Errorf("site %s: %w", s.Domain, err)
-	}
-	return nil
+	return fault.Wrap(err, "site %s", s.Domain)
 }
 
 // DecodeOrder reads and checks an order in JSON. It ignores unknown fields, which a newer manager

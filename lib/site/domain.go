@@ -11,6 +11,7 @@ import (
 	"golang.org/x/net/idna"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 )
 
@@ -109,15 +110,11 @@ func Covers(alias, name string) bool {
 // Covering returns the closest wildcard that matches name and for which has returns true, or "". As in web
 // servers, *.example.org matches at any depth: also a.b.example.org.
 func Covering(name string, has func(name string) bool) string {
-	for above := strings.TrimPrefix(name, Wildcard); ; {
-		var found bool
-		if _, above, found = strings.Cut(above, "."); !found {
-			return ""
-		}
-		if has(Wildcard + above) {
-			return Wildcard + above
-		}
+	_, parent, _ := strings.Cut(strings.TrimPrefix(name, Wildcard), ".")
+	if above := host.Closest(parent, func(domain string) bool { return has(Wildcard + domain) }); above != "" {
+		return Wildcard + above
 	}
+	return ""
 }
 
 // CertificateNames returns the names that a certificate for all of the names needs. Authorities refuse

@@ -84,18 +84,15 @@ func setSwitch(on *bool, name, text string) error {
 
 // SetQuota sets the quota to a size such as "5G", or removes it with "none"; "" changes nothing.
 func (s *Site) SetQuota(text string) error {
-	switch text {
-	case "":
-		return nil
-	case "none":
+	switch size, err := input.Size(text); {
+	case text == "":
+	case text == "none":
 		s.Quota = 0
-		return nil
-	}
-	size, err := input.Size(text)
-	if err != nil {
+	case err == nil:
+		s.Quota = size
+	default:
 		return fault.New(fault.Usage, `quota %.30q is not "none" or a size such as 500M, 5G or 1T`, text)
 	}
-	s.Quota = size
 	return nil
 }
 

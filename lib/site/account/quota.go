@@ -56,10 +56,8 @@ func (h Homes) Limit(s *site.Site) error {
 		if limit, _ := cephNumber(dir, cephQuota); limit == s.Quota {
 			return nil
 		}
-		if err = unix.Fsetxattr(int(dir.Fd()), cephQuota, fmt.Append(nil, s.Quota), 0); err != nil {
-			return fmt.Errorf("set the quota of %s, for which the manager's Ceph key needs the permission p: %w", s.Dir, err)
-		}
-		return nil
+		err = unix.Fsetxattr(int(dir.Fd()), cephQuota, fmt.Append(nil, s.Quota), 0)
+		return fault.Wrap(err, "set the quota of %s, for which the manager's Ceph key needs the permission p", s.Dir)
 	}
 	return quotactl(dir, setQuota, s.UID, unsafe.Pointer(&quota{Hard: uint64(s.Quota) / quotaBlock, Valid: validLimits}))
 }
