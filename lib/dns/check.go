@@ -256,14 +256,10 @@ func (c *contents) find(name string) map[string]*Set {
 	if sets := c.at[name]; sets != nil || name == Apex || c.inner[name] {
 		return sets
 	}
-	for rest := parentName(name); ; rest = parentName(rest) {
-		switch {
-		case rest == "":
-			return c.at["*"]
-		case c.at[rest] != nil || c.inner[rest]:
-			return c.at["*."+rest]
-		}
+	if parent := host.Closest(parentName(name), func(parent string) bool { return c.at[parent] != nil || c.inner[parent] }); parent != "" {
+		return c.at["*."+parent]
 	}
+	return c.at["*"]
 }
 
 // followAliases follows the CNAME and DNAME records of a name, and returns the sets of the final name by
@@ -300,17 +296,11 @@ func (c *contents) followAliases(name string) map[string]*Set {
 // dname finds the closest DNAME above a name. It returns the labels of name below the DNAME, and the target
 // of the DNAME, RFC 6672 §2.2. Both are "" if there is none.
 func (c *contents) dname(name string) (rest, target string) {
-	for parent := parentName(name); name != Apex; parent = parentName(parent) {
-		key, rest := parent, strings.TrimSuffix(name, "."+parent)
-		if parent == "" {
-			key, rest = Apex, name
-		}
-		if set := c.at[key]["DNAME"]; set != nil {
-			return rest, set.Data[0]
-		}
-		if parent == "" {
-			break
-		}
+	if parent := host.Closest(parentName(name), func(parent string) bool { return c.at[parent]["DNAME"] != nil }); parent != "" {
+		return strings.TrimSuffix(name, "."+parent), c.at[parent]["DNAME"].Data[0]
+	}
+	if set := c.at[Apex]["DNAME"]; set != nil && name != Apex {
+		return name, set.Data[0]
 	}
 	return "", ""
 }

@@ -220,8 +220,7 @@ func AddTexts(zones []Zone, texts map[string][]string) {
 		if zone == nil {
 			continue
 		}
-		relative, _ := relativeName(name, zone.Name)
-		set := Set{Name: relative, Type: "TXT", TTL: textTTL, Data: lists.Map(list, strconv.Quote)}
+		set := Set{Name: zone.Relative(name), Type: "TXT", TTL: textTTL, Data: lists.Map(list, strconv.Quote)}
 		zone.Texts = append(zone.Texts, set)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/lists"
 )
 
 // statement is a statement of named.conf(5). It is read to find the place for our lines;
@@ -155,12 +156,7 @@ func (s *Server) owns(path string) bool { return path == s.ours() || path == s.o
 // zoneStatement returns the administrator's statement of a zone; nil without one.
 func (s *Server) zoneStatement(zone string) (*statement, error) {
 	list, err := s.statements()
-	for i := range list {
-		if list[i].zone() == strings.ToLower(zone) {
-			return &list[i], nil
-		}
-	}
-	return nil, err
+	return lists.Find(list, func(st statement) bool { return st.zone() == strings.ToLower(zone) }), err
 }
 
 // options are the administrator's options.

@@ -107,10 +107,8 @@ func (z *Zones) Named(ctx context.Context, name string) (*dns.Zone, error) {
 		return nil, err
 	}
 	err = fault.New(fault.Failed, "no such zone %s", domain)
-	for i := range domain {
-		if domain[i] == '.' && z.Find(domain[i+1:]) != nil {
-			return nil, fault.Hint(err, "specify the zone, %s, followed by the name, %s", domain[i+1:], domain[:i])
-		}
+	if above := host.Closest(domain, func(name string) bool { return z.Find(name) != nil }); above != "" {
+		return nil, fault.Hint(err, "specify the zone, %s, followed by the name, %s", above, strings.TrimSuffix(domain, "."+above))
 	}
 	return nil, fault.Hint(err, "list the zones: iwx-dns list; a zone is created along with its site, or with iwx-dns import")
 }
