@@ -188,10 +188,7 @@ func parseData(kind string, words []word, origin string) (string, error) {
 		text, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "dns: "), " at line: ")
 		return "", fault.Errorf("%s", text)
 	}
-	if rr == nil || dns.Type(rr.Header().Rrtype).String() != kind {
-		return "", fault.Errorf("it is not a single record")
-	}
-	if another, _ := p.Next(); another != nil || p.Err() != nil {
+	if another, _ := p.Next(); rr == nil || dns.Type(rr.Header().Rrtype).String() != kind || another != nil || p.Err() != nil {
 		return "", fault.Errorf("it is not a single record")
 	}
 	data := strings.TrimPrefix(rr.String(), rr.Header().String())

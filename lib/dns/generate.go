@@ -25,11 +25,8 @@ func (r *zoneReader) generate(args []word, place string) error {
 	}
 	start, _ := strconv.Atoi(bounds[1])
 	stop, _ := strconv.Atoi(bounds[2])
-	step, err := strconv.Atoi(bounds[3])
-	if bounds[3] == "" {
-		step, err = 1, nil
-	}
-	if err != nil || step == 0 || start > stop {
+	step, _ := strconv.Atoi(cmp.Or(bounds[3], "1"))
+	if step == 0 || start > stop {
 		return fault.Errorf("$GENERATE: the range %s is empty", args[0].text)
 	}
 	if (stop-start)/step >= maxRecords-len(r.records)-len(r.unread) {

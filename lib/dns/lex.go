@@ -92,22 +92,16 @@ func (l *lexer) scanLine(e *zoneLine) error {
 		c, glued := l.text[0], !afterBlank
 		afterBlank = c != '"' && strings.IndexByte(" \t\r\n;()", c) >= 0
 		switch c {
-		case '\n':
+		case '\n', '\r': // \r ends a line by itself too
 			l.skip(1)
-			l.line++
-			if depth == 0 {
+			if c == '\r' && bytes.HasPrefix(l.text, []byte("\n")) {
+				continue
+			}
+			if l.line++; depth == 0 {
 				return nil
 			}
 		case ' ', '\t':
 			l.skip(1)
-		case '\r': // ends a line by itself too
-			l.skip(1)
-			if len(l.text) == 0 || l.text[0] != '\n' {
-				l.line++
-				if depth == 0 {
-					return nil
-				}
-			}
 		case ';':
 			// Between the tags of DKIM or DMARC, a semicolon begins no comment.
 			if tags != nil && anotherTag().Match(l.text) && !strings.HasPrefix(strings.ToLower(tags.text), "v=spf") {

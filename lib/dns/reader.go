@@ -1,6 +1,7 @@
 package dns
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -177,10 +178,7 @@ func (r *zoneReader) readTTLAndClass(words []word) (ttl *uint32, rest []word, er
 
 // automaticTTL returns the TTL of $TTL, or the default.
 func (r *zoneReader) automaticTTL() *uint32 {
-	if r.defaultTTL != nil {
-		return r.defaultTTL
-	}
-	return new(uint32(DefaultTTL))
+	return cmp.Or(r.defaultTTL, new(uint32(DefaultTTL)))
 }
 
 func classOf(text string) (uint16, bool) {
