@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/flock"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -72,11 +73,8 @@ func (r *Repository) Prune(ctx context.Context, now time.Time) (err error) {
 		return err
 	}
 	if expired := Expired(list, r.settings, now); len(expired) > 0 {
-		args := []string{"forget"}
-		for _, s := range expired {
-			args = append(args, s.ID)
-		}
-		if err := r.command(ctx, args...); err != nil {
+		ids := lists.Map(expired, func(s Snapshot) string { return s.ID })
+		if err := r.command(ctx, append([]string{"forget"}, ids...)...); err != nil {
 			return err
 		}
 	}

@@ -115,8 +115,7 @@ func (r *Repository) restore(ctx context.Context, s Snapshot, paths, except []st
 			}
 		}
 	}
-	slices.Sort(skipped.Damaged)
-	return Skipped{slices.Compact(skipped.Damaged), lists.Unique(skipped.TooDeep)}, nil
+	return Skipped{lists.Unique(skipped.Damaged), lists.Unique(skipped.TooDeep)}, nil
 }
 
 // prefixes returns the beginnings of text that ": " follows, the shortest first.
