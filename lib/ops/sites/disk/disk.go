@@ -26,6 +26,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/flock"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -139,16 +140,14 @@ func measure(ctx context.Context, server *local.Server, users map[string][]*site
 			p.files = usersEntries(filepath.Join("/", server.Root, first.Dir), first.UID)
 		}
 		for _, s := range users[user] {
-			if s.Database != "" {
-				p.databases = append(p.databases, s.Database)
-			}
+			p.databases = append(p.databases, s.DatabaseNames()...)
 			for _, name := range s.Names() {
 				if dir := filepath.Join("/", server.Root, mailserver.Mailboxes, name); isDir(dir) {
 					p.mail = append(p.mail, dir)
 				}
 			}
 		}
-		p.databases = slices.Compact(slices.Sorted(slices.Values(p.databases)))
+		p.databases = lists.Unique(p.databases)
 		dirs, databases = slices.Concat(dirs, p.files, p.mail), append(databases, p.databases...)
 	}
 	onDisk, err := du(ctx, "--block-size=1", dirs, low)
