@@ -86,6 +86,7 @@ type primaryInfo struct {
 
 	Broken *failover.LogEnd `json:"broken,omitempty"` // comes with the error if MariaDB is dead or frozen
 	Sealed bool             `json:"sealed,omitempty"` // see Seal
+	Alive  bool             `json:"alive,omitempty"`  // it is not broken, even if it refuses queries; version 0.1 sets neither
 }
 
 // locate returns where database.server runs, seen from the manager here, and its address.
@@ -199,6 +200,7 @@ func describe(ctx context.Context, here *local.Server) (info primaryInfo, err er
 		}
 		return info, fault.Hint(fault.New(fault.Busy, "%s is not responding", s), "on that server: systemctl status mariadb")
 	}
+	info.Alive = true
 	_ = s.markEvents(ctx) // this comes before the position, for a switchover; Lead reports errors
 	if info.Settings, err = s.settings(ctx); err != nil {
 		return info, err

@@ -146,7 +146,7 @@ func (p *promotion) checkReplica() (err error) {
 	hint := "or use dumps instead: run iwx-backup create --if-configured on the manager, then run here: iwx-standby promote --force"
 	if p.primary != nil && p.primary.Broken != nil {
 		hint = acceptLoss
-	} else if p.primary != nil && p.primary.Settings["version"] == "" { // An earlier version cannot tell what a dead MariaDB has.
+	} else if p.primary != nil && !p.primary.Alive && p.primary.Settings["version"] == "" { // An earlier version cannot tell what a dead MariaDB has.
 		hint = "or give up any writes that the replica lacks: power the manager off, then run here: iwx-standby promote --fenced"
 	}
 	return fault.Hint(fault.New(fault.Failed, "switchover cancelled, because the databases would not be carried over: %s", fault.Message(err)),
