@@ -121,7 +121,10 @@ func (s *Server) dumpBatch(ctx context.Context, databases []*site.Database, c *C
 	}
 	for i, of := range databases {
 		u := openUpdate(s.dumpPath(of))
-		_, err := s.unpaused(u, of.Name).Write(append([]byte(preamble(c.collations[of.Name], omissions{})), dumps[i]...))
+		err := s.keepingReserve(ctx, s.dumpPath(of), func(context.Context) error {
+			_, err := s.unpaused(u, of.Name).Write(append([]byte(preamble(c.collations[of.Name], omissions{})), dumps[i]...))
+			return err
+		})
 		if err != nil || u.commit() != nil {
 			rest = append(rest, of) // which reports the error
 		} else {

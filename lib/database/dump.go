@@ -19,9 +19,11 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
+	"iwx/lib/sys/reserve"
 	"iwx/lib/sys/wait"
 )
 
@@ -105,11 +107,21 @@ type omissions struct {
 
 // dumpTo dumps a site's database to a file, even if the site has used up its quota.
 func (s *Server) dumpTo(ctx context.Context, file string, of *site.Database, collation string) (left omissions, err error) {
-	err = s.homes.PastQuota(of.Site, func() error {
-		left, err = s.dumpReadable(ctx, file, of.Name, collation)
-		return err
+	err = s.keepingReserve(ctx, file, func(ctx context.Context) error {
+		return s.homes.PastQuota(of.Site, func() (err error) {
+			left, err = s.dumpReadable(ctx, file, of.Name, collation)
+			return err
+		})
 	})
 	return left, err
+}
+
+// keepingReserve runs write, and stops it before file takes the disk space that MariaDB and mail need.
+func (s *Server) keepingReserve(ctx context.Context, file string, write func(context.Context) error) error {
+	if !reserve.Enabled(host.At(s.homes.Root)) {
+		return write(ctx)
+	}
+	return reserve.Guard(ctx, filepath.Dir(file), write)
 }
 
 // dumpReadable dumps the database name to a file. mariadb-dump stops at the first object that it cannot read, and with
