@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"iwx/lib/cluster/failover"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/process"
 	"iwx/lib/sys/systemd"
@@ -114,6 +116,23 @@ func kill(pid int) error {
 func (r *Replica) Restart(ctx context.Context, pid int) error {
 	r.Revive(ctx, false)
 	return kill(pid)
+}
+
+// stopUnit is the transient unit of NoticeStops.
+const stopUnit = "iwx-mariadb-stop.service"
+
+// NoticeStops makes "systemctl stop" leave MariaDB inactive, even if it has crashed or cannot start. By itself, systemd
+// leaves such a unit failed, which would look like a fault and not like a repair. It does pass the stop on to a unit
+// that is part of MariaDB's, which then clears the failure. Each stop ends that unit, so call this regularly.
+func (r *Replica) NoticeStops(ctx context.Context) error {
+	if r.rooted || atomicfile.Exists("/run/systemd/transient/"+stopUnit) {
+		return nil
+	}
+	unit := r.unit + ".service"
+	_, err := command.Output(ctx, "systemd-run", "--quiet", "--collect", "--remain-after-exit", "--unit="+stopUnit,
+		"--description=iwx watch for an intended stop of MariaDB", "--property=PartOf="+unit, "--property=Before="+unit,
+		"--property=ExecStop=systemctl reset-failed "+unit, "true")
+	return err
 }
 
 // Seal keeps a broken MariaDB from accepting writes, even if it wakes up or restarts, until Lead is called. It kills

@@ -71,6 +71,10 @@ func ReportReadOnly(ctx context.Context, s *local.Server) {
 func (m *Monitor) Check(ctx context.Context, log *slog.Logger) (err error) {
 	var v failover.Vitals
 	readOnly, full := checkDisks(m.server, m.Shares)
+	var watchErr error
+	if m.Databases && m.Automatic {
+		watchErr = m.db.NoticeStops(ctx)
+	}
 	if m.Databases && (m.Spec.Armed() || readOnly != "") {
 		v = m.db.Examine(ctx)
 	}
@@ -108,7 +112,7 @@ func (m *Monitor) Check(ctx context.Context, log *slog.Logger) (err error) {
 	} else if errors.Is(answer, failover.ErrDenied) {
 		m.Wanted = job.Clock()
 	}
-	return errors.Join(err, atomicfile.WriteJSON(monitorFile(m.server), m))
+	return errors.Join(err, watchErr, atomicfile.WriteJSON(monitorFile(m.server), m))
 }
 
 // checkDisks returns a directory on a read-only disk and one on a full disk, among the state, the databases and dirs.
