@@ -62,6 +62,8 @@ func (m *Merger) update(dir int, path string, e *entry, theirs *os.File, tempora
 	switch {
 	case prefix && e.Size == info.Size():
 		return m.mergeMode(live, info.Mode().Perm(), e.Mode.Perm(), e, m.untouched(path, info))
+	case prefix && m.known.has(lateKey(path)): // The inventory has missed the mirror's version of a file that grew, such as a log.
+		return nil
 	case !m.untouched(path, info):
 		return errBoth
 	case !m.former.Planned && (prefix || looksTorn(theirs, e.Size)):

@@ -20,6 +20,7 @@ func TestThreeWay(t *testing.T) {
 		"edit-new":      {late: "echo new >f", show: cat, want: "new"},
 		"edit-both":     {old: edit, late: "echo new >f", show: "cat f f.old-*", want: "new old", conflict: "both servers"},
 		"edit-early":    {old: edit, early: "echo early >f", show: cat, want: "early", conflict: "both servers"},
+		"append-early":  {old: "touch f", early: "echo more >>f", show: "cat f*", want: "base more"},
 		"edit-same":     {old: edit, late: edit, show: cat, want: "old"},
 		"edit-chmod":    {old: edit, late: "chmod 600 f", show: cat + ";" + mode, want: "base 600", conflict: "both servers"},
 		"no-copy":       {old: edit, late: "mkdir -p ../../../kept/srv; touch ../../../kept/srv/no-copy", show: cat, want: "base", conflict: "cannot keep"},
