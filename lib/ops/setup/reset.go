@@ -16,6 +16,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
+	"iwx/lib/sys/reserve"
 	"iwx/lib/sys/systemd"
 )
 
@@ -153,6 +154,7 @@ func (here *Host) reset(notify bool) error {
 	}
 
 	// Undo what the setup has made, and print what is left.
+	hadReserve := reserve.Enabled(here.Paths)
 	kept, err := here.UndoAll()
 	if err != nil {
 		return fault.Hint(err, "fix the cause and run it again: iwx-cluster-setup reset")
@@ -167,6 +169,9 @@ func (here *Host) reset(notify bool) error {
 	}
 	if held > 0 {
 		here.Notef("left: %s in the Postfix queue, on hold until this server joins a cluster with mail; to deliver them with its own settings: postsuper -r ALL hold", human.Count(held, "message", "messages"))
+	}
+	if hadReserve {
+		here.Notef("not undone: the disk's reserved blocks, and until the next boot the memory limit of user.slice")
 	}
 	if running != 0 {
 		here.Notef("left: the command for entry %d, which may still be running", running)
