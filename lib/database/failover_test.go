@@ -1,14 +1,72 @@
 package database
 
 import (
+	"context"
+	"fmt"
+	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/testenv"
 )
 
 func TestFailover(t *testing.T) {
-	withServer(t, map[string]func(fixture){"retire": testRetire, "writable": testWritable, "lead": testLead})
+	withServer(t, map[string]func(fixture){"retire": testRetire, "writable": testWritable, "lead": testLead, "drain": testDrain})
+}
+
+// testDrain checks that a promotion does not wait for the replica's attempt to connect to a primary that drops packets.
+func testDrain(f fixture) {
+	testenv.Need(f.T, "ip", "ss")
+	defer f.joinNetwork()()
+	_, err := command.Output(f.Context(), "ip", "link", "set", "lo", "up")
+	f.check(err)
+
+	// The kernel drops the packets for a listener whose backlog is full.
+	primary, err := net.Listen("tcp", "127.0.0.1:0")
+	f.check(err)
+	defer primary.Close()
+	raw, err := primary.(*net.TCPListener).SyscallConn()
+	f.check(err)
+	f.check(raw.Control(func(fd uintptr) { f.check(unix.Listen(int(fd), 0)) }))
+	address := primary.Addr().(*net.TCPAddr)
+	waiting, err := net.DialTCP("tcp", nil, address)
+	f.check(err)
+	defer waiting.Close()
+
+	f.admin(fmt.Sprintf("SET GLOBAL slave_net_timeout = 3600; CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = %d, "+
+		"MASTER_USER = '%s'; START SLAVE", address.Port, replicaUser))
+	defer f.admin("STOP SLAVE; RESET SLAVE ALL")
+	testenv.Until(f.T, "the replica connects", func() bool {
+		sockets, err := command.Output(f.Context(), "ss", "-Htn", "state", "syn-sent", "dst", address.String())
+		return err == nil && sockets != ""
+	})
+	status, err := f.replicaStatus(f.Context())
+	f.check(err)
+	ctx, cancel := context.WithTimeout(f.Context(), testenv.Wait())
+	defer cancel()
+	f.check((&Replica{server: f.Server}).drain(ctx, status, CatchUp))
+}
+
+// joinNetwork moves this goroutine into the server's network namespace, until leave is called.
+func (f fixture) joinNetwork() (leave func()) {
+	join := func(pid int) {
+		network, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
+		f.check(err)
+		defer network.Close()
+		f.check(unix.Setns(int(network.Fd()), unix.CLONE_NEWNET))
+	}
+	runtime.LockOSThread()
+	join(f.sandbox.daemon.Process.Pid)
+	return func() {
+		join(os.Getppid())
+		runtime.UnlockOSThread() // If the thread ended instead, the server might be killed as its child.
+	}
 }
 
 // testLead checks that only a server where root can log in gets the option file, which makes it read-only at boot.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"iwx/lib/cluster/failover"
 	"iwx/lib/local"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
@@ -308,6 +310,12 @@ func (r *Replica) drain(ctx context.Context, status map[string]string, limit tim
 		if err := r.startApplying(ctx, status, "DO 0"); err != nil {
 			return err
 		}
+	}
+	if status["Slave_IO_Running"] == "Connecting" {
+		// MariaDB cannot interrupt an attempt to connect, which takes a minute if the old primary drops packets.
+		// Without ss(8), or a kernel that can close sockets, the stop waits for that.
+		primary := net.JoinHostPort(status["Master_Host"], status["Master_Port"])
+		_, _ = command.Output(ctx, "ss", "--kill", "--tcp", "--numeric", "state", "syn-sent", "dst", primary)
 	}
 	if err := s.execLocally(ctx, "STOP SLAVE IO_THREAD"); err != nil {
 		return err
