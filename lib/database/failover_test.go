@@ -21,6 +21,7 @@ func TestFailover(t *testing.T) {
 }
 
 // testDrain checks that a promotion does not wait for the replica's attempt to connect to a primary that drops packets.
+// MariaDB 11.8 needs that help, whereas 10.11 interrupts the attempt by itself.
 func testDrain(f fixture) {
 	testenv.Need(f.T, "ip", "ss")
 	defer f.joinNetwork()()

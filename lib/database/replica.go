@@ -312,7 +312,7 @@ func (r *Replica) drain(ctx context.Context, status map[string]string, limit tim
 		}
 	}
 	if status["Slave_IO_Running"] == "Connecting" {
-		// MariaDB cannot interrupt an attempt to connect, which takes a minute if the old primary drops packets.
+		// MariaDB 11.8 cannot interrupt an attempt to connect, which takes a minute if the old primary drops packets.
 		// Without ss(8), or a kernel that can close sockets, the stop waits for that.
 		primary := net.JoinHostPort(status["Master_Host"], status["Master_Port"])
 		_, _ = command.Output(ctx, "ss", "--kill", "--tcp", "--numeric", "state", "syn-sent", "dst", primary)
