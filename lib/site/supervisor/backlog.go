@@ -44,7 +44,7 @@ type backlog struct {
 	calls float64 // checks
 	ended float64 // requests that were answered
 
-	nudges  int // so far
+	nudges  int // since the number of busy workers last grew
 	stalled int // checks in a row with nothing running
 }
 
@@ -121,11 +121,15 @@ func (s *Supervisor) relieve(svc *service, q *backlog, share int) {
 	if svc.queue = q; before == nil {
 		return
 	}
-	if q.nudges = before.nudges; len(q.running) == 0 {
+	if len(q.running) == 0 {
 		q.stalled = before.stalled + 1
 	}
 	// PHP-FPM starts one worker for each event on its socket. It misses requests that arrive together, or while it
-	// starts, or while it ends its last worker (github.com/php/php-src/issues/11765).
+	// starts, or while it ends its last worker (github.com/php/php-src/issues/11765). It misses nudges in the
+	// same way, so each new worker earns more of them.
+	if len(q.running) <= len(before.running) {
+		q.nudges = before.nudges
+	}
 	if svc.PHP != "" && svc.run.process != nil && len(q.running) < svc.Workers && q.nudges < svc.Workers {
 		q.nudges++
 		nudge(s.SiteSocket(svc.Name))
