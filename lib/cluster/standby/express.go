@@ -10,14 +10,18 @@ import (
 	"syscall"
 	"time"
 
+	"iwx/lib/cluster/standby/changes"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/wait"
 )
 
 const (
-	expressSize  = 4 << 20          // the largest file that takes the express lane
-	expressPause = 2 * time.Second  // between two passes, at least
-	expressLimit = 20 * time.Second // for one pass over a share; the rest waits for the next batch
+	expressSize  = 4 << 20         // the largest file that takes the express lane
+	expressPause = 2 * time.Second // between two passes, at least
+	expressTries = 3               // for one list of changes, which then waits for the next batch
+
+	// expressLimit ends a pass well before the suspended transfer would time out.
+	expressLimit = idleSeconds * time.Second / 3
 )
 
 // express copies small changes past a long transfer, such as a large file or a scan. It advances neither a cursor nor
@@ -32,7 +36,8 @@ func (m *Mirror) newExpress(spec *Spec, state State) *express {
 	if m.OpenExpress == nil || state.LastFullCopy.IsZero() {
 		return nil
 	}
-	return &express{Mirror{Open: m.OpenExpress, Log: m.Log, Priority: m.Priority, Follows: true}, spec}
+	// The lane runs at normal priority, because the long transfer is suspended while it works.
+	return &express{Mirror{Open: m.OpenExpress, Log: m.Log, Priority: Urgent, Follows: true, Meanwhile: m.Meanwhile}, spec}
 }
 
 // overtake copies changes until the rsync in a process group has exited, and returns its result. A nil express only waits.
@@ -52,7 +57,9 @@ func (e *express) overtake(ctx context.Context, group int, exited <-chan error) 
 				e.lane.Log.Debug("small changes have to wait for the current transfer", "share", share, "error", err)
 			}
 		}
-		pause = max(expressPause, took()/2)
+		if pause = max(expressPause, took()/2); e.lane.Meanwhile != nil {
+			e.lane.Meanwhile(ctx)
+		}
 	}
 }
 
@@ -70,6 +77,17 @@ func (e *express) pass(ctx context.Context, group int, share string) error {
 		return err
 	}
 	defer syscall.Kill(-group, syscall.SIGCONT)
+
+	// The manager lists each change only once, so giving up would leave it behind the long transfer.
+	err = e.apply(ctx, share, batch)
+	for try := 1; err != nil && try < expressTries && wait.Sleep(ctx, expressPause) == nil; try++ {
+		err = e.apply(ctx, share, batch)
+	}
+	return err
+}
+
+// apply copies and removes the small files of a batch.
+func (e *express) apply(ctx context.Context, share string, batch *changes.Batch) error {
 	options := []string{"--no-links", "--no-D", fmt.Sprint("--max-size=", expressSize)}
 	to, paths := Files(e.spec.Directory, share), []string{marker} // As in apply, the copy is never empty.
 	for _, path := range batch.Copy {
@@ -77,7 +95,7 @@ func (e *express) pass(ctx context.Context, group int, share string) error {
 			paths = append(paths, strings.TrimSuffix(path, "/"))
 		}
 	}
-	err = e.lane.copy(ctx, &transfer{share: share, to: to, paths: paths, options: append(options, "--ignore-times")})
+	err := e.lane.copy(ctx, &transfer{share: share, to: to, paths: paths, options: append(options, "--ignore-times")})
 	if err == nil && batch.Touched != nil {
 		err = e.lane.copy(ctx, &transfer{share: share, to: to, paths: batch.Touched, options: options})
 	}

@@ -33,13 +33,21 @@ func (s *stalled) Read(p []byte) (int, error) {
 }
 
 // stall starts a run, and returns when that is stuck in a large file. finish lets it continue, and waits for its end.
+// As with an overloaded manager, the first copy of small changes times out.
 func (w *watched) stall(t *testing.T) (finish func()) {
 	stuck, done := make(chan struct{}), make(chan error, 1)
 	held, release := context.WithCancel(t.Context())
 	block := sync.OnceFunc(func() { close(stuck); <-held.Done() })
-	w.OpenExpress = w.Open
+	open, refused := w.Open, false
+	w.OpenExpress = func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+		if _, isQuery := standby.ParseQuery(share); !isQuery && !refused {
+			refused = true
+			return nil, os.ErrDeadlineExceeded
+		}
+		return open(ctx, share, full)
+	}
 	w.Open = func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
-		conn, err := w.OpenExpress(ctx, share, full)
+		conn, err := open(ctx, share, full)
 		if conn != nil {
 			conn = &stalled{conn, 0, block}
 		}

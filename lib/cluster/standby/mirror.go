@@ -46,6 +46,7 @@ type Mirror struct {
 
 	// OpenExpress is like Open, but leaves that connection open. If it is nil, small changes wait for long transfers.
 	OpenExpress func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error)
+	Meanwhile   func(context.Context) // if set, called every few seconds while small changes pass a long transfer
 	express     *express
 }
 

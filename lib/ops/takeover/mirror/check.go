@@ -14,6 +14,7 @@ import (
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/wait"
 )
 
@@ -65,6 +66,30 @@ func (c *Copier) recheckStandby(ctx context.Context, spec *standby.Spec, recipie
 	c.checkStandby(ctx, spec, recipient, moved, &status)
 	if ctx.Err() == nil {
 		c.report(&status)
+	}
+}
+
+// replicaWatcher returns a function that reports whether a working replica has stopped, or has resumed since. It stands
+// in for checkStandby, which has to wait for a long transfer of files.
+func (c *Copier) replicaWatcher() func(context.Context) {
+	known, since := c.mirrored.Load(), wait.Stopwatch()
+	if known == nil || known.Replica == nil || known.Replica.Error != "" {
+		return nil
+	}
+	return func(ctx context.Context) {
+		if since() < recheckEvery {
+			return
+		}
+		limited, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		status, replica := *c.mirrored.Load(), *known.Replica
+		if err := database.ReplicaOf(c.Server).Intact(limited, true); err != nil {
+			replica.Error, replica.Hint = fault.Message(err), fault.HintOf(err)
+		}
+		if since = wait.Stopwatch(); replica != *status.Replica && ctx.Err() == nil {
+			status.Replica = &replica
+			c.report(&status)
+		}
 	}
 }
 

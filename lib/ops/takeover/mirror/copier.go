@@ -126,7 +126,10 @@ func (c *Copier) newMirror(recipient string) *standby.Mirror {
 	express := func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
 		return c.Client.Express(ctx, recipient, share, full)
 	}
-	return &standby.Mirror{Priority: standby.Background, Now: c.Server.Now, Log: c.Log, Open: open, OpenExpress: express, Follows: true}
+	return &standby.Mirror{
+		Priority: standby.Background, Now: c.Server.Now, Log: c.Log, Follows: true,
+		Open: open, OpenExpress: express, Meanwhile: c.replicaWatcher(),
+	}
 }
 
 // copyChanges calls standby.Mirror.Follow, and updates the node's status.
@@ -141,7 +144,7 @@ func (c *Copier) copyChanges(ctx context.Context, spec *standby.Spec, recipient 
 	}
 	defer lock.Close()
 	scan, err = c.newMirror(recipient).Follow(ctx, spec)
-	status := *last
+	status := *c.mirrored.Load() // The replica may have failed during a long transfer.
 	describeMirror(&status, spec)
 	c.mirrored.Store(&status)
 	if step := lagReports.Milliseconds(); status.LastFullCopy/step != last.LastFullCopy/step {
