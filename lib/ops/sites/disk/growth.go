@@ -53,7 +53,10 @@ func (u Usage) total() (bytes int64) {
 // figures, since the disk may be filling up right now. It stays while the disk is low.
 func (u Usage) after(previous Usage, low bool) Usage {
 	u.Base, u.BaseAt = previous.Base, previous.BaseAt
-	if !low && u.At.Sub(u.BaseAt) > 24*time.Hour {
+	if !low && u.At.Sub(u.BaseAt) > 24*time.Hour && !previous.At.IsZero() {
+		// A part that could not be measured then, as when MariaDB was down, was not empty.
+		previous.Files, previous.Mail = cmp.Or(previous.Files, u.Files), cmp.Or(previous.Mail, u.Mail)
+		previous.Databases = cmp.Or(previous.Databases, u.Databases)
 		u.Base, u.BaseAt = previous.total(), previous.At
 	}
 	return u

@@ -27,3 +27,11 @@ func TestCulprits(t *testing.T) {
 		t.Errorf("inodes: %s", got)
 	}
 }
+
+func TestOutageIsNoGrowth(t *testing.T) {
+	down := Usage{Files: new(int64(1 << 20)), At: time.Unix(0, 0)}.after(Usage{}, false)
+	up := Usage{Files: down.Files, Databases: new(int64(9 << 30)), At: time.Unix(3600, 0)}.after(down, false)
+	if got := (Figures{"shop:1": up}).Culprits(host.Filesystem{Size: 100 << 30}); got != "" {
+		t.Error(got)
+	}
+}
