@@ -357,6 +357,9 @@ func FindLacks(ctx context.Context, s *local.Server, u *Uses) (list []cluster.La
 
 // readBehaviour returns nothing for a MariaDB that does not answer, which the check of the replica reports.
 func readBehaviour(ctx context.Context, s *local.Server) database.Behaviour {
+	if database.ReplicaOf(s).Examine(ctx).Silent { // The mirror and a promotion would wait for it.
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, checkLimit)
 	defer cancel()
 	b, _ := database.ReadBehaviour(ctx, s)
