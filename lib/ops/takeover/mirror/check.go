@@ -146,7 +146,13 @@ func (c *Copier) askPrimary(ctx context.Context) (*database.Primary, error) {
 	if err != nil {
 		return nil, err
 	}
-	return database.AskPrimary(func(share string) (io.ReadWriteCloser, error) { return c.Client.Mirror(ctx, recipient, share, false) })
+	// A request that waited behind a transfer of files would time out, and hold up the small files until then. Waiting
+	// behind a copy of the databases is intended.
+	open := c.Client.Mirror
+	if c.copying.Load() {
+		open = c.Client.Express
+	}
+	return database.AskPrimary(func(share string) (io.ReadWriteCloser, error) { return open(ctx, recipient, share, false) })
 }
 
 // ResumeReplica restarts replication between the runs of the mirror, which report any problem.

@@ -41,6 +41,7 @@ type Copier struct {
 
 	mirrored  atomic.Pointer[cluster.MirrorStatus]
 	feedError atomic.Pointer[string] // why new mail is not being copied, or nil
+	copying   atomic.Bool            // whether files occupy the connection to the manager
 	survey    lastSurvey
 	checked   lastCheck
 }
@@ -119,17 +120,20 @@ func (c *Copier) awaitMirror(ctx context.Context, lastEnd time.Time, lastKey str
 	return nil, ""
 }
 
-func (c *Copier) newMirror(recipient string) *standby.Mirror {
+// transfer calls do with the mirror. The caller holds its lock.
+func (c *Copier) transfer(recipient string, do func(*standby.Mirror)) {
+	c.copying.Store(true)
+	defer c.copying.Store(false)
 	open := func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
 		return c.withProgress(c.Client.Mirror(ctx, recipient, share, full))
 	}
 	express := func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
 		return c.Client.Express(ctx, recipient, share, full)
 	}
-	return &standby.Mirror{
+	do(&standby.Mirror{
 		Priority: standby.Background, Now: c.Server.Now, Log: c.Log, Follows: true,
 		Open: open, OpenExpress: express, Meanwhile: c.replicaWatcher(),
-	}
+	})
 }
 
 // copyChanges calls standby.Mirror.Follow, and updates the node's status.
@@ -143,7 +147,7 @@ func (c *Copier) copyChanges(ctx context.Context, spec *standby.Spec, recipient 
 		return false, err
 	}
 	defer lock.Close()
-	scan, err = c.newMirror(recipient).Follow(ctx, spec)
+	c.transfer(recipient, func(m *standby.Mirror) { scan, err = m.Follow(ctx, spec) })
 	status := *c.mirrored.Load() // The replica may have failed during a long transfer.
 	describeMirror(&status, spec)
 	c.mirrored.Store(&status)
@@ -179,10 +183,10 @@ func (c *Copier) copyShares(ctx context.Context, spec *standby.Spec, recipient s
 		if _, err := c.Client.Mirror(ctx, recipient, "", false); err != nil {
 			return err
 		}
-		_, err = c.newMirror(recipient).Run(ctx, spec)
+		c.transfer(recipient, func(m *standby.Mirror) { _, err = m.Run(ctx, spec) })
 		c.checkStandby(ctx, spec, recipient, true, &result)
 		if err == nil { // Catch up before the report, or a slow run would end as an old mirror.
-			_, _ = c.newMirror(recipient).Follow(ctx, spec)
+			c.transfer(recipient, func(m *standby.Mirror) { _, _ = m.Follow(ctx, spec) })
 		}
 		if hint := fault.HintOf(err); hint != "" { // the log and the status have no field for a hint
 			err = fmt.Errorf("%w; %s", err, strings.ReplaceAll(hint, "\n", "; "))
