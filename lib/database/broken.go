@@ -262,7 +262,8 @@ func (r *Replica) HasAll(ctx context.Context, end failover.LogEnd, limit time.Du
 			return false, err
 		}
 		status, err := r.status(ctx, false)
-		switch applied := own["gtid_slave_pos"]; {
+		applied, applying := own["gtid_slave_pos"], status["Slave_SQL_Running"] == "Yes"
+		switch received := covers(applied+","+status["Gtid_IO_Pos"], needed); {
 		case err != nil:
 			return false, err
 		case status["Master_User"] != replicaUser:
@@ -271,10 +272,16 @@ func (r *Replica) HasAll(ctx context.Context, end failover.LogEnd, limit time.Du
 			return false, r.aheadError()
 		case !end.Known:
 			return false, fault.New(fault.Failed, "it is unknown whether the replica has everything (%s), so any writes after GTID %s could be lost", end.Error, applied)
+		case covers(applied, needed) && status["Last_IO_Errno"] == lostLog: // RESET MASTER starts the GTIDs at 1 again.
+			return false, fault.New(fault.Failed,
+				"the replica has lost its place in the binary log, so any writes since it stopped could be lost")
 		case covers(applied, needed):
 			return true, nil
-		case took() < limit && status["Slave_SQL_Running"] == "Yes" && covers(applied+","+status["Gtid_IO_Pos"], needed):
+		case received && applying && took() < limit:
 			return false, nil
+		case received && !applying && status["Slave_IO_Running"] != "No": // With both threads stopped, a start discards them.
+			return false, fault.Hint(fault.New(fault.Failed, "the replica has stopped applying the writes after GTID %s", applied),
+				"on the standby: mariadb -E -e 'START SLAVE SQL_THREAD; SHOW SLAVE STATUS'")
 		default:
 			return false, fault.New(fault.Failed, "the replica is behind, so the writes after GTID %s, up to %s, could be lost", applied, end.Position)
 		}
