@@ -87,6 +87,9 @@ func Rejoin(here *setup.Host, o RejoinOptions) error {
 		return err
 	}
 	if o.DryRun {
+		if r.plan.Databases && database.ReplicaOf(r.Server).IsBroken(r.Ctx) {
+			here.Warnf("MariaDB is not responding, and rejoin fails unless it starts; see journalctl -u mariadb")
+		}
 		for _, share := range r.plan.Disks {
 			m := r.remountOf(share)
 			here.Printf("would change the mount point %s to %s in %s\n", m.from, m.to, m.fstab)

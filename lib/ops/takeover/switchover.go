@@ -11,6 +11,7 @@ import (
 
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/statebackup"
+	"iwx/lib/database"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
@@ -44,7 +45,13 @@ func (p *promotion) lockMirror() (err error) {
 		return err
 	}
 	done := p.AnnounceIfSlow("wait for the current run of the mirror")
-	lock, err := awaitMirrorLock(p.Ctx, p.known.Spec.Directory)
+	brief, cancel := context.WithTimeout(p.Ctx, briefLag)
+	defer cancel()
+	lock, err := awaitMirrorLock(brief, p.known.Spec.Directory)
+	if err != nil && brief.Err() != nil && p.Ctx.Err() == nil {
+		p.offerFailover()
+		lock, err = awaitMirrorLock(p.Ctx, p.known.Spec.Directory)
+	}
 	if done(); err != nil {
 		return err
 	}
@@ -55,6 +62,23 @@ func (p *promotion) lockMirror() (err error) {
 	})
 	p.known.Missed = !p.known.Answers
 	return err
+}
+
+// offerFailover names the quicker way if a switchover is waiting for files while the manager's MariaDB is broken. It
+// does so only if the replica has everything, which cannot be checked once the manager is off.
+func (p *promotion) offerFailover() {
+	if !p.known.switches() || !p.known.Mirror.Databases {
+		return
+	}
+	primary, _ := database.AskPrimary(func(share string) (io.ReadWriteCloser, error) {
+		return p.client.Express(p.Ctx, p.recipient, share, false)
+	})
+	if primary == nil || primary.Broken == nil || database.ReplicaOf(p.Server).HasAll(p.Ctx, *primary.Broken, 0) != nil {
+		return
+	}
+	p.Notef("the manager's MariaDB is down and the replica has all its commits, but files are still being copied")
+	p.Hint("to go without those files until the manager rejoins, press Ctrl-C, power the manager off, and run: " +
+		"iwx-standby promote --fenced")
 }
 
 // beginSwitchover locks the mirror, and fails if the manager would not hand over.
