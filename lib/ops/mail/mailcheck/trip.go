@@ -173,7 +173,7 @@ func (t *trip) until(ctx context.Context, attempt func() error) (last error) {
 const connectionLimit = 10 * time.Second
 
 // dial connects to a port of a server, with implicit TLS if secure is true. It accepts any certificate, and
-// saves in t.untrusted why a mail program would not.
+// saves in t.untrusted why a mail client would not.
 func (t *trip) dial(ctx context.Context, addr netip.Addr, port uint16, secure bool) (net.Conn, error) {
 	limited, cancel := context.WithTimeout(ctx, connectionLimit)
 	defer cancel()
@@ -200,7 +200,7 @@ func (t *trip) verify(state tls.ConnectionState) error {
 }
 
 // send sends a test message with the Message-ID id from the test account to itself. At port 465 it uses TLS
-// and logs in, as a mail program does; at any other port it speaks plain SMTP, as another mail server does.
+// and logs in, as a mail client does; at any other port it speaks plain SMTP, as another mail server does.
 func (t *trip) send(ctx context.Context, server netip.Addr, port uint16, id string) error {
 	conn, err := t.dial(ctx, server, port, port == 465)
 	if err != nil {
