@@ -16,6 +16,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/wait"
 )
 
 // longCopy is how long the copy of changed files may take. Visitors wait for it, and the manager limits the
@@ -70,9 +71,13 @@ func (p *promotion) offerFailover() {
 	if !p.known.switches() || !p.known.Mirror.Databases {
 		return
 	}
-	primary, _ := database.AskPrimary(func(share string) (io.ReadWriteCloser, error) {
+	open := func(share string) (io.ReadWriteCloser, error) {
 		return p.client.Express(p.Ctx, p.recipient, share, false)
-	})
+	}
+	primary, _ := database.AskPrimary(open)
+	if primary == nil && wait.Sleep(p.Ctx, time.Second) == nil { // The daemon may have used the same challenge.
+		primary, _ = database.AskPrimary(open)
+	}
 	if primary == nil || primary.Broken == nil || database.ReplicaOf(p.Server).HasAll(p.Ctx, *primary.Broken, 0) != nil {
 		return
 	}
