@@ -15,17 +15,23 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 )
 
-// setting has the compressors for both formats. They use one thread, so that the result does not depend on the
-// machine, and windows that dpkg and rpm accept without options.
-type setting struct{ deb, suffix, rpm string }
+// setting is a compressor. Each uses one thread, so that the result does not depend on the machine, and a window that
+// dpkg and rpm accept without options.
+type setting struct {
+	command string
+	suffix  string // of data.tar in a Debian package
+	// The name and the flags in an RPM header are replaced in place, so together they must be as long as nfpm's.
+	name, flags string
+}
 
 var settings = map[string]setting{
-	"best": {"xz -T1 --lzma2=preset=6,dict=64MiB,pb=0", ".xz", "zstd -q --single-thread -19 --long=27"}, // lintian cannot read zstd
-	"fast": {"zstd -q --single-thread -1 --long=27", ".zst", "zstd -q --single-thread -1 --long=27"},
+	"best": {"xz -T1 --lzma2=preset=6,dict=64MiB,pb=0", ".xz", "xz", "6T1"},
+	"fast": {"zstd -q --single-thread -1 --long=27", ".zst", "zstd", "1"},
 }
 
 func main() {
@@ -78,7 +84,7 @@ func (s setting) compressDeb(deb []byte) ([]byte, error) {
 			at += header + size + size%2
 			continue
 		}
-		data, err := filter(s.deb, deb[at+header:][:size])
+		data, err := filter(s.command, deb[at+header:][:size])
 		if err != nil {
 			return nil, err
 		}
@@ -89,36 +95,71 @@ func (s setting) compressDeb(deb []byte) ([]byte, error) {
 	return nil, errors.New("no uncompressed data.tar")
 }
 
+// section is the signature or the header of an RPM file: an introduction, an index of tags, and their values.
+type section []byte
+
+const (
+	leadSize, introSize, entrySize   = 96, 16, 16
+	sizeTag, compressorTag, flagsTag = 1000, 1125, 1126
+)
+
+func number(b []byte) int { return int(binary.BigEndian.Uint32(b)) }
+
+func firstSection(b []byte) section { return b[:introSize+entrySize*number(b[8:])+number(b[12:])] }
+
+// find returns the offset field of a tag's index entry, and the values from that offset on. Both are nil if the section
+// lacks the tag.
+func (s section) find(tag int) (offset, values []byte) {
+	end := introSize + entrySize*number(s[8:])
+	for entry := range slices.Chunk(s[introSize:end], entrySize) {
+		if number(entry) == tag {
+			return entry[8:12], s[end+number(entry[8:]):]
+		}
+	}
+	return nil, nil
+}
+
+// label names the compressor in an RPM header.
+func (s setting) label(header section) error {
+	const old = "zstd\x009\x00"
+	label := s.name + "\x00" + s.flags + "\x00"
+	nameOffset, values := header.find(compressorTag)
+	flagsOffset, _ := header.find(flagsTag)
+	if flagsOffset == nil || !bytes.HasPrefix(values, []byte(old)) || len(label) != len(old) {
+		return fmt.Errorf("cannot replace the compressor %q with %q in the header", old, label)
+	}
+	copy(values, label)
+	binary.BigEndian.PutUint32(flagsOffset, uint32(number(nameOffset)+len(s.name)+1))
+	return nil
+}
+
 // compressRPM recompresses the zstd payload. An RPM file is a lead, a signature, a header and the payload. The header
 // has the payload's digest, and the signature has the header's digest and the size of both.
 func (s setting) compressRPM(rpm []byte) ([]byte, error) {
-	const lead, intro, entry, sizeTag = 96, 16, 16, 1000
-	number := func(b []byte) int { return int(binary.BigEndian.Uint32(b)) }
-	section := func(at int) []byte { return rpm[at:][:intro+entry*number(rpm[at+8:])+number(rpm[at+12:])] }
 	digest := func(b []byte) []byte { return fmt.Appendf(nil, "%x", sha256.Sum256(b)) }
-	signature := section(lead)
-	start := lead + (len(signature)+7)/8*8
-	header := section(start)
+	signature := firstSection(rpm[leadSize:])
+	start := leadSize + (len(signature)+7)/8*8
+	header := firstSection(rpm[start:])
 	old := rpm[start+len(header):]
 
-	payload, err := filter("zstd -qd", old)
-	if err == nil {
-		payload, err = filter(s.rpm, payload)
-	}
-	if err != nil {
-		return nil, err
-	}
 	inSignature, inHeader := bytes.Index(signature, digest(header)), bytes.Index(header, digest(old))
 	if inSignature < 0 || inHeader < 0 {
 		return nil, errors.New("no SHA-256 digests of the header and the payload")
 	}
+	if err := s.label(header); err != nil {
+		return nil, err
+	}
+	payload, err := filter("zstd -qd", old)
+	if err == nil {
+		payload, err = filter(s.command, payload)
+	}
+	if err != nil {
+		return nil, err
+	}
 	copy(header[inHeader:], digest(payload))
 	copy(signature[inSignature:], digest(header))
-	values := intro + entry*number(signature[8:])
-	for at := intro; at < values; at += entry {
-		if number(signature[at:]) == sizeTag {
-			binary.BigEndian.PutUint32(signature[values+number(signature[at+8:]):], uint32(len(header)+len(payload)))
-		}
+	if _, size := signature.find(sizeTag); size != nil {
+		binary.BigEndian.PutUint32(size, uint32(len(header)+len(payload)))
 	}
 	return append(rpm[:start+len(header)], payload...), nil
 }

@@ -231,6 +231,8 @@ func release(t *testing.T, bin string) {
 	deb, rpm := only(t, dir, "*.deb"), only(t, dir, "*.rpm")
 	run(t, "lintian", "--no-cfg", "--allow-root", "--fail-on", "error,warning", deb)
 	run(t, "rpm", "-K", "--nosignature", rpm)
+	// Only unpacking shows that the header names the right compressor, and that rpm accepts its window.
+	run(t, "sh", "-c", `rpm2archive -n - <"$0" | tar -xO ./usr/sbin/iwx-standby | cmp - "$1"/iwx-standby`, rpm, bin)
 	for _, file := range []string{deb, rpm} {
 		if info, err := os.Stat(file); err != nil {
 			t.Error(err)
