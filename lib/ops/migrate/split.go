@@ -107,10 +107,7 @@ func (m *Importer) suspend(ctx context.Context, domain string, suspended bool, w
 	if row.OwnSettings().Suspended {
 		done = "suspended site "
 	}
-	if err := p.Put(row.Site); err != nil {
-		return err
-	}
-	if err := p.CheckHtaccess(row, &p.Change.Specs[0]); err != nil {
+	if err := p.Update(row, row.Site); err != nil {
 		return err
 	}
 	sites.PauseDatabases(ctx, m.server, &row.Site)

@@ -109,14 +109,11 @@ func Edit(ctx context.Context, server *local.Server, name, done string, w await.
 	if err := edit(p, &s); err != nil {
 		return err
 	}
-	if err := p.Put(s); err != nil {
+	if err := p.Update(row, s); err != nil {
 		return err
 	}
 	ch := p.Change
 	spec := &ch.Specs[0]
-	if err := p.CheckHtaccess(row, spec); err != nil {
-		return err
-	}
 	changes := !row.Equal(spec)
 	if !changes && !p.RepairsLogin() {
 		server.Notef("site %s already has these settings; nothing changed", row.Domain)

@@ -117,15 +117,12 @@ func Suspend(ctx context.Context, server *local.Server, user string, suspended b
 		return err
 	}
 	p := plan.New(ctx, editor)
-	for i, row := range lists.Filter(a.Rows, func(row state.SiteRow) bool { return !row.Deleted }) {
+	for _, row := range lists.Filter(a.Rows, func(row state.SiteRow) bool { return !row.Deleted }) {
 		s := row.Site
 		if s.AccountSuspended = suspended; suspended {
 			p.DropBadCertificate(&s)
 		}
-		if err := p.Put(s); err != nil {
-			return err
-		}
-		if err := p.CheckHtaccess(&row, &p.Change.Specs[i]); err != nil {
+		if err := p.Update(&row, s); err != nil {
 			return err
 		}
 	}

@@ -253,11 +253,11 @@ func (p *Plan) putIfChanged(a *Account, s site.Site, row *state.SiteRow) error {
 	case s.Suspended:
 		p.DropBadCertificate(&s)
 	}
-	if err := p.Put(s); err != nil || a.Op != reconcile.Apply {
-		return err
+	if a.Op != reconcile.Apply {
+		return p.Put(s)
 	}
 	p.htaccess = s.Htaccess != row.Htaccess
-	return p.CheckHtaccess(row, &p.Change.Specs[len(p.Change.Specs)-1])
+	return p.Update(row, s)
 }
 
 // UserForCopy returns the name of the user for the copy of a site: name, or if that is "" one that is derived from

@@ -262,6 +262,14 @@ func (p *Plan) Put(s site.Site) error {
 	return nil
 }
 
+// Update is Put and then CheckHtaccess, for a site that is stored as row.
+func (p *Plan) Update(row *state.SiteRow, s site.Site) error {
+	if err := p.Put(s); err != nil {
+		return err
+	}
+	return p.CheckHtaccess(row, &p.Change.Specs[len(p.Change.Specs)-1])
+}
+
 // DropBadCertificate takes a certificate that can no longer be served from a site that is being suspended, so that it
 // does not stand in the way.
 func (p *Plan) DropBadCertificate(s *site.Site) {

@@ -284,10 +284,7 @@ func (r *renewal) change(list []*certificate) error {
 		// The path of the certificate cannot just be replaced, so render the site again.
 		s := row.Site
 		s.Certificate = digest
-		if err := p.Put(s); err != nil {
-			return err
-		}
-		if err := p.CheckHtaccess(row, &ch.Specs[len(ch.Specs)-1]); err != nil {
+		if err := p.Update(row, s); err != nil {
 			return err
 		}
 	}
