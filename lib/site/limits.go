@@ -38,7 +38,7 @@ func (l *Limits) Set(memory, cpu, tasks, connections string) error {
 		setLimit(&l.Connections, "database-connections", connections, "a number from 1 to 1000000", count))
 }
 
-func setLimit(limit *int64, name, text, expected string, parse func(string) (int64, error)) error {
+func setLimit[N int | int64](limit *N, name, text, expected string, parse func(string) (N, error)) error {
 	switch text {
 	case "":
 	case "none":

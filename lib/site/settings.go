@@ -98,18 +98,13 @@ func (s *Site) SetQuota(text string) error {
 
 // SetQueryTimeout sets the time limit for database queries. text is a duration, "none" or "default"; "" changes nothing.
 func (s *Site) SetQueryTimeout(text string) error {
-	switch d, err := input.Duration(text); {
-	case text == "":
-	case text == "none":
-		s.QueryTimeout = -1
-	case text == "default":
-		s.QueryTimeout = 0
-	case err == nil && d >= time.Second && d <= 24*time.Hour:
-		s.QueryTimeout = int(d / time.Second)
-	default:
-		return fault.New(fault.Usage, `query-timeout %.30q is not "none", "default" or a duration from 1s to 24h`, text)
-	}
-	return nil
+	return setLimit(&s.QueryTimeout, "query-timeout", text, "a duration from 1s to 24h", func(text string) (int, error) {
+		d, err := input.Duration(text)
+		if d < time.Second || d > 24*time.Hour {
+			return 0, strconv.ErrRange
+		}
+		return int(d / time.Second), err
+	})
 }
 
 // QueryLimit returns the time limit for the site's database queries, given the default; 0 for none.
@@ -120,17 +115,11 @@ func (s *Site) QueryLimit(usual time.Duration) time.Duration {
 // SetMailHourly sets the maximum number of mail recipients per hour. text is a number, "none" for
 // no limit, "default" for mail.site_hourly of iwx.toml, or "" to change nothing.
 func (s *Site) SetMailHourly(text string) error {
-	n, err := strconv.Atoi(text)
-	switch {
-	case text == "":
-	case text == "none":
-		s.MailHourly = -1
-	case text == "default":
-		s.MailHourly = 0
-	case err == nil && n >= 1 && n <= 1e6:
-		s.MailHourly = n
-	default:
-		return fault.New(fault.Usage, `mail-hourly %.30q is not "none", "default" or a number from 1 to 1000000`, text)
-	}
-	return nil
+	return setLimit(&s.MailHourly, "mail-hourly", text, "a number from 1 to 1000000", func(text string) (int, error) {
+		n, err := strconv.Atoi(text)
+		if n < 1 || n > 1e6 {
+			return 0, strconv.ErrRange
+		}
+		return n, err
+	})
 }
