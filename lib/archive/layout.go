@@ -84,15 +84,6 @@ var (
 	libraries = input.Pattern(`/(vendor|node_modules|wp-(admin|includes|content)|libraries|cache)/`)
 )
 
-// A verdict is what becomes of a symbolic link.
-type verdict int
-
-const (
-	keep    verdict = iota
-	drop            // it is not among the user's files
-	outside         // it leads outside the account
-)
-
 // A home is an absolute path that a directory of the user's files had.
 type home struct {
 	path string // "/home/ann"
@@ -104,32 +95,30 @@ func oldHome(dir string) home { return home{dir, site.HomeName} }
 
 // judge decides on a symbolic link, and returns the target to create it with. That target is relative, and has ".."
 // only at its start, where it climbs real directories. No chain of such links can leave the user's files.
-func judge(p place, target string, homes []home) (string, verdict) {
+func judge(p place, target string, homes []home) (safe string, keep bool) {
+	if p.tree == "" { // Only the user's files may contain links.
+		return "", false
+	}
 	dir := path.Dir(p.rest)
 	target = path.Clean(target)
 	if !path.IsAbs(target) {
 		joined := path.Join(dir, target)
 		switch inside := joined != ".." && !strings.HasPrefix(joined, "../"); {
-		case inside && p.tree == "":
-			return "", drop
 		case inside:
-			return target, keep
+			return target, true
 		case p.tree == panelHome && len(homes) > 0:
 			target = path.Join(homes[0].path, joined)
 		}
 	}
-	if p.tree == "" {
-		return "", outside
-	}
 	for _, h := range homes {
 		if below, found := strings.CutPrefix(target+"/", h.path+"/"); found {
-			return relative(dir, path.Join(h.dir, below)), keep
+			return relative(dir, path.Join(h.dir, below)), true
 		}
 	}
 	if interpreter().MatchString(target) {
-		return target, keep
+		return target, true
 	}
-	return "", outside
+	return "", false
 }
 
 // relative returns the way from one directory to a path. Both are clean, and relative to the same directory.

@@ -81,9 +81,9 @@ func (u *unpacker) symlink(name, target string, mtime unix.Timespec) error {
 	if m != nil && m[1] == u.user && p.tree == panelHome {
 		homes = append(homes[:len(homes):len(homes)], home{m[0], "."})
 	}
-	safe, v := judge(p, target, homes)
+	safe, keep := judge(p, target, homes)
 	switch {
-	case v == keep:
+	case keep:
 		return u.create(name, func(dir int, base string) error {
 			if err := unix.Symlinkat(safe, dir, base); err != nil {
 				return err

@@ -233,8 +233,8 @@ func (t *treeWriter) entry(dir int, base, name string) error {
 			return err
 		}
 		h := header(tar.TypeSymlink, name, &st)
-		target, v := judge(placeOf(name), string(t.buffer[:n]), t.homes)
-		if h.Linkname = target; v == keep && len(target) <= maxPath {
+		target, keep := judge(placeOf(name), string(t.buffer[:n]), t.homes)
+		if h.Linkname = target; keep && len(target) <= maxPath {
 			return t.tar.WriteHeader(h)
 		}
 		t.notes.add("%.300q is a symbolic link to %.300q, outside the user's files", name, t.buffer[:n])
