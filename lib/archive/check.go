@@ -158,7 +158,7 @@ func (a *Account) checkSites(own names) error {
 			return err
 		}
 		if domain, err := site.ParseDomain(s.Domain); err == nil && path.Clean(s.Docroot) == site.HomeName {
-			s.Docroot = path.Join(SitesDir, domain)
+			s.Docroot = path.Join(site.SitesName, domain)
 			a.Skipped = append(a.Skipped, fmt.Sprintf("%s would publish the whole home, so it gets the empty document root %s; move its files there", domain, s.Docroot))
 		}
 		wrong = append(wrong, s.check())

@@ -8,9 +8,6 @@ import (
 	"iwx/lib/sys/input"
 )
 
-// SitesDir is the directory in FilesDir for the user's further sites.
-const SitesDir = "sites"
-
 // What Unpack has to know of cPanel's layout, before package cpanel translates it.
 const (
 	panelHome  = "homedir"

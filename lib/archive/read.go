@@ -82,7 +82,7 @@ func decode(data []byte) (*Account, error) {
 func (a *Account) checkLayout(root *os.Root) error {
 	// The type of each entry that may exist.
 	known := map[string]fs.FileMode{AccountFile: 0, FilesDir: fs.ModeDir, DatabasesDir: fs.ModeDir, MailDir: fs.ModeDir}
-	for _, name := range []string{site.HomeName, site.RootName, SitesDir} {
+	for _, name := range []string{site.HomeName, site.RootName, site.SitesName} {
 		known[FilesDir+"/"+name] = fs.ModeDir
 	}
 	for _, d := range a.Databases {
@@ -104,7 +104,7 @@ func (a *Account) checkLayout(root *os.Root) error {
 			wrong = append(wrong, fault.Hint(fault.New(fault.Usage, format, args...), "see iwx-archive(5)"))
 		}
 	}
-	const sites = FilesDir + "/" + SitesDir
+	const sites = FilesDir + "/" + site.SitesName
 	var others notes
 	for _, dir := range []string{".", FilesDir, sites, DatabasesDir, MailDir} {
 		entries, err := List(root, dir)

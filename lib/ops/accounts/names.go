@@ -12,6 +12,7 @@ import (
 
 	"iwx/lib/archive"
 	"iwx/lib/archive/reconcile"
+	"iwx/lib/dns"
 	"iwx/lib/inventory"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
@@ -19,12 +20,6 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
-
-// below reports whether a name is a domain or lies below it.
-func below(name, domain string) bool {
-	rest, found := strings.CutSuffix(name, domain)
-	return found && (rest == "" || rest[len(rest)-1] == '.')
-}
 
 // A claim says what has a name.
 type claim struct {
@@ -100,17 +95,17 @@ func (x *Executor) checkOverlap(a *plan.Account, name string, taken map[string]c
 	if a.Op != reconcile.Import && a.Op != reconcile.Apply { // The administrator has typed the name.
 		return nil
 	}
-	if suffix, icann := publicsuffix.PublicSuffix(name); icann && suffix == name || below(name, "localhost") || below(name, "arpa") {
+	if suffix, icann := publicsuffix.PublicSuffix(name); icann && suffix == name || dns.Within(name, "localhost") || dns.Within(name, "arpa") {
 		return fault.New(fault.Usage, "the domain %s is reserved", name)
 	}
 	for other, c := range taken {
 		// An archive chooses its user's name, so that name alone gives it nothing.
 		own := c.User == a.After.User && (a.Op == reconcile.Apply || !a.IsNew() && c.Site != "")
-		if own || !below(name, other) && !below(other, name) {
+		if own || !dns.Within(name, other) && !dns.Within(other, name) {
 			continue
 		}
 		share := other
-		if !below(other, name) {
+		if !dns.Within(other, name) {
 			share = site.Wildcard + other
 		}
 		if slices.Contains(x.Share, share) || slices.Contains(x.Share, other) {

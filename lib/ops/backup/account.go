@@ -11,21 +11,13 @@ import (
 	"iwx/lib/sys/human"
 )
 
-// cacheTag marks a directory whose other content snapshots leave out (bford.info/cachedir).
-const cacheTag = "CACHEDIR.TAG"
-
 // keepExcluded moves back the files that a rollback has put aside although the snapshot could not have them. A cache
 // counts only if it was one at the time of the snapshot.
 func (r *Recovery) keepExcluded(s *site.Site, aside string, from snapshot.Snapshot) {
-	root, err := os.OpenRoot(r.onDisk(s.Dir, aside))
-	if err != nil {
-		return
-	}
-	defer root.Close()
 	var names []string
-	_ = archive.Walk(root, ".", func(_ *os.Root, dir string, e fs.DirEntry) error { // What it misses stays among the previous files.
+	_ = archive.WalkIn(r.onDisk(s.Dir, aside), ".", func(_ *os.Root, dir string, e fs.DirEntry) error { // What it misses stays among the previous files.
 		name := path.Join(dir, e.Name())
-		isCache := e.IsDir() && r.exists(s.Dir, aside, name, cacheTag) && r.exists(s.Dir, name, cacheTag)
+		isCache := e.IsDir() && r.exists(s.Dir, aside, name, snapshot.CacheTag) && r.exists(s.Dir, name, snapshot.CacheTag)
 		if isCache {
 			restored, _ := site.FileNames(r.onDisk(s.Dir, name))
 			isCache = len(restored) == 1

@@ -62,12 +62,9 @@ func followHint(server *local.Server, target string) string {
 // and target is a real path.
 func eachLink(server *local.Server, s *site.Site, visit func(name, target string)) {
 	dir := realPath(server, s.Dir)
-	root, err := os.OpenRoot(filepath.Join("/", server.Root, dir))
-	if err != nil {
-		return // A missing home is reported by itself.
-	}
-	defer root.Close()
-	_ = archive.Walk(root, ".", func(_ *os.Root, parent string, e fs.DirEntry) error { // restic reports what cannot be read.
+	top := filepath.Join("/", server.Root, dir)
+	// A missing home is reported by itself, and restic reports what cannot be read.
+	_ = archive.WalkIn(top, ".", func(_ *os.Root, parent string, e fs.DirEntry) error {
 		name := path.Join(parent, e.Name())
 		if isKept(name) {
 			return fs.SkipDir
@@ -75,7 +72,7 @@ func eachLink(server *local.Server, s *site.Site, visit func(name, target string
 			return nil
 		}
 		target := realPath(server, path.Join(dir, name))
-		info, err := os.Stat(filepath.Join(root.Name(), name))
+		info, err := os.Stat(filepath.Join(top, name))
 		own, ownErr := e.Info()
 		switch {
 		case host.Within(target, dir):

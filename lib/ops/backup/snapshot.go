@@ -280,12 +280,11 @@ func (r *snapshotRun) save() (*snapshot.Saved, error) {
 		return nil, err
 	}
 	homes := lists.Map(r.sites, func(s *site.Site) string { return path.Dir(s.Dir) })
-	slices.Sort(homes)
 	var needed []string
 	for _, s := range r.sites {
 		needed = append(needed, realPath(r.Server, s.Home), realPath(r.Server, s.DocumentRoot()))
 	}
-	return r.repository.Save(r.ctx, snapshot.Content{Paths: snapshot.Source(r.Server), Homes: slices.Compact(homes),
+	return r.repository.Save(r.ctx, snapshot.Content{Paths: snapshot.Source(r.Server), Homes: lists.Unique(homes),
 		Partial: r.partial, Lacks: r.lacks, Needed: needed, Name: r.name})
 }
 

@@ -330,11 +330,11 @@ func (r *run) loadDatabases(ctx context.Context) error {
 		return err
 	}
 	for _, of := range site.AllDatabases(r.planned.Sites) {
-		i := slices.IndexFunc(r.Databases, func(d site.Database) bool { return d.Name == of.Name })
-		if i < 0 {
+		d := r.Database(of.Name)
+		if d == nil {
 			continue
 		}
-		if err := r.loadDatabase(ctx, server, of, r.Databases[i].Collation); err != nil {
+		if err := r.loadDatabase(ctx, server, of, d.Collation); err != nil {
 			return fault.Errorf("database %s: %w", of.Name, err)
 		}
 	}

@@ -2,6 +2,7 @@
 package crontab
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -174,10 +175,7 @@ func parseLine(line string) (any, error) {
 
 // Next returns when the job runs next after t, in the time zone of t; the zero time: never.
 func (j Job) Next(t time.Time) time.Time {
-	schedule := j.Schedule
-	if fields := named()[schedule]; fields != "" {
-		schedule = fields
-	}
+	schedule := cmp.Or(named()[j.Schedule], j.Schedule)
 	next, err := gronx.NextTickAfter(schedule, t, false)
 	if err != nil {
 		return time.Time{}

@@ -175,7 +175,7 @@ func (v *view) read(settled *Map, name string, text []byte) {
 func (v *view) follow(settled *Map, name string) {
 	target, _ := v.Resolve(name)
 	top, _, nested := strings.Cut(target, "/")
-	if !nested || !slices.Contains([]string{site.HomeName, site.RootName, site.SitesName}, top) || !v.Has(target) ||
+	if !nested || !IsContent(target) || !v.Has(target) ||
 		settled.Below(target) != nil || len(v.pending) > searchReferences {
 		return
 	}

@@ -42,8 +42,8 @@ func (p *Plan) checkFree(s, before *site.Site, user string) error {
 func (p *Plan) checkOverlap(s, before *site.Site, user, ours, theirs string) error {
 	var other site.Spec
 	domain := p.names[theirs]
-	if i := slices.IndexFunc(p.Change.Specs, func(o site.Spec) bool { return o.Domain == domain }); i >= 0 {
-		other = p.Change.Specs[i]
+	if planned := p.Change.Spec(domain); planned != nil {
+		other = *planned
 	} else if row, err := p.editor.Store.SiteNamed(p.ctx, domain); row != nil {
 		other = row.Spec
 	} else {

@@ -2,10 +2,7 @@ package upkeep
 
 import (
 	"context"
-	"errors"
-	"io/fs"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -15,6 +12,7 @@ import (
 	"iwx/lib/site/crontab"
 	"iwx/lib/site/job"
 	"iwx/lib/state"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
@@ -47,8 +45,8 @@ func (j *CronJobs) Lease(end time.Duration) {
 	var err error
 	if end > 0 {
 		err = job.Lease{Until: end}.Write(j.Server.JobLease)
-	} else if err = os.Remove(j.Server.JobLease); errors.Is(err, fs.ErrNotExist) {
-		err = nil
+	} else {
+		err = atomicfile.Remove(j.Server.JobLease)
 	}
 	if err != nil {
 		j.Log.Error("cannot save the lease for cron jobs", "error", err)
