@@ -17,7 +17,6 @@ import (
 	"iwx/lib/archive/reconcile"
 	"iwx/lib/database"
 	"iwx/lib/local"
-	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/appurl"
@@ -303,7 +302,7 @@ func (r *run) purgeCaches() error {
 		return nil
 	}
 	appurl.WarnOfObjectCaches(r.ctx, r.server, r.planned.Sites[0])
-	return cascade.Purge(r.ctx, r.server, await.Flags{}, func(s *site.Site) bool { return s.User == r.result.User })
+	return cascade.Purge(r.ctx, r.server, func(s *site.Site) bool { return s.User == r.result.User })
 }
 
 // content implements sites.Content.

@@ -157,7 +157,7 @@ func (m *Importer) replaceWithClone(domain, provisional string, w await.Flags) e
 
 	p := plan.New(m.ctx, editor)
 	clone.Deleted, clone.Database = true, ""
-	p.Change.Specs, p.Change.Assigned = []site.Spec{clone.Spec}, map[string]string{}
+	p.Change.Specs = []site.Spec{clone.Spec}
 	holdings, err := m.server.Store.Holdings(m.ctx)
 	if err := errors.Join(err, p.Put(moved), p.Put(staying)); err != nil {
 		return err

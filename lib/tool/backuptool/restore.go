@@ -9,7 +9,6 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/mail"
-	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/backup"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
@@ -163,7 +162,7 @@ func (v *Restore) purge(c *cli.Context, server *local.Server, changed func(*site
 	if v.DryRun || v.To != "" {
 		return nil
 	}
-	return cascade.Purge(c, server, await.Flags{}, changed)
+	return cascade.Purge(c, server, changed)
 }
 
 // ofUser selects the sites that have the same user as s, and can therefore share its files and databases.

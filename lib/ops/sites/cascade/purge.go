@@ -15,7 +15,7 @@ import (
 
 // Purge empties the page cache of the chosen sites on all servers. It also restarts their PHP, whose compiled scripts
 // would otherwise fill the cache with old pages again. It ignores sites without a cache.
-func Purge(ctx context.Context, server *local.Server, w await.Flags, chosen func(*site.Site) bool) error {
+func Purge(ctx context.Context, server *local.Server, chosen func(*site.Site) bool) error {
 	cached := func() ([]state.SiteRow, error) {
 		rows, err := server.Store.Sites(ctx)
 		return slices.DeleteFunc(rows, func(r state.SiteRow) bool { return r.Deleted || !r.HasCache() || !chosen(&r.Site) }), err
@@ -32,7 +32,7 @@ func Purge(ctx context.Context, server *local.Server, w await.Flags, chosen func
 	if len(rows) == 0 {
 		return err
 	}
-	return PurgeRows(ctx, editor, rows, w)
+	return PurgeRows(ctx, editor, rows, await.Flags{})
 }
 
 // PurgeRows is Purge for sites that the caller has read under the lock.

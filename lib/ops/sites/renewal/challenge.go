@@ -203,7 +203,7 @@ func (r *renewal) answerByDNS(ctx context.Context, domain, name, text string) er
 	if err := r.Store.AddACMERecord(ctx, domain, name, text); err != nil {
 		return err
 	}
-	if err := r.serveZones(ctx, r.Now); err != nil {
+	if err := r.serveZones(ctx); err != nil {
 		return err
 	}
 	names, err := desired.NameServer(r.Server, r.Now)
@@ -234,7 +234,7 @@ func (r *renewal) awaitRecord(ctx context.Context, names *bind.Server, name, tex
 
 // removeChallengeRecords removes the DNS records of a site's challenges, also those that a killed process has
 // left. It works even after ctx has ended.
-func (r *renewal) removeChallengeRecords(ctx context.Context, domain string, now func() time.Time) error {
+func (r *renewal) removeChallengeRecords(ctx context.Context, domain string) error {
 	const limit = time.Minute
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 	defer cancel()
@@ -242,16 +242,16 @@ func (r *renewal) removeChallengeRecords(ctx context.Context, domain string, now
 	if err != nil || !deleted {
 		return err
 	}
-	return r.serveZones(ctx, now)
+	return r.serveZones(ctx)
 }
 
 // serveZones has BIND serve the present zones.
-func (r *renewal) serveZones(ctx context.Context, now func() time.Time) error {
+func (r *renewal) serveZones(ctx context.Context) error {
 	lock, err := daemon.WaitLock(ctx, r.ProfileLock, sites.LockWait, "applying this server's profile")
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	_, err = desired.ServeZones(ctx, r.Server, now)
+	_, err = desired.ServeZones(ctx, r.Server, r.Now)
 	return err
 }

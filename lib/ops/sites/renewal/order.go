@@ -67,7 +67,7 @@ func (o *orders) order(routes map[string]sight, replaces *x509.Certificate, insi
 	}
 	if replaces != nil {
 		order.Current = replaces.Raw
-	} else if err := o.serveZones(o.ctx, o.Now); err != nil { // iwx-queued may not have served the zone of a new site yet.
+	} else if err := o.serveZones(o.ctx); err != nil { // iwx-queued may not have served the zone of a new site yet.
 		o.Warnf("the zone of %s may not be served yet: %v", o.site.Domain, err)
 	}
 	return &issued{o.place(order, routes), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})}
@@ -219,7 +219,7 @@ func (o *orders) removeAnswers() {
 		}
 		return nil
 	})
-	if err := o.removeChallengeRecords(ctx, o.site.Domain, o.Now); err != nil {
+	if err := o.removeChallengeRecords(ctx, o.site.Domain); err != nil {
 		o.Warnf("the ACME challenge records for %s will remain in DNS for a while: %v", o.site.Domain, err)
 	}
 }

@@ -178,7 +178,7 @@ func (r *renewal) renewOne(domain string) *certificate {
 	if cert.lock, cert.err = daemon.WaitLock(r.ctx, filepath.Join(r.Run, "acme", domain), sites.LockWait, "renewing the certificate"); cert.err != nil {
 		return cert
 	}
-	if cert.err = r.removeChallengeRecords(r.ctx, domain, r.Now); cert.err != nil { // DNS records of a killed run
+	if cert.err = r.removeChallengeRecords(r.ctx, domain); cert.err != nil { // DNS records of a killed run
 		return cert
 	}
 	row, err := r.Store.SiteNamed(r.ctx, domain)
