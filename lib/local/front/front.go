@@ -221,9 +221,7 @@ const freeWait = 5 * time.Second
 // order of units at boot does not matter.
 func listen(ctx context.Context, at netip.AddrPort) (l *net.TCPListener, err error) {
 	config := net.ListenConfig{Control: sockets.FreeBind()}
-	limited, cancel := context.WithTimeout(ctx, freeWait)
-	defer cancel()
-	_ = wait.Until(limited, wait.Every(50*time.Millisecond), func() (bool, error) {
+	_ = wait.Poll(ctx, freeWait, 50*time.Millisecond, func() (bool, error) {
 		var listener net.Listener
 		if listener, err = config.Listen(ctx, "tcp", at.String()); err == nil {
 			l = listener.(*net.TCPListener)

@@ -92,10 +92,8 @@ func (d *Departure) Leave(ctx context.Context) error {
 	if err := d.Replayer.WaitLoaded(ctx); err != nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, commandWait)
-	defer cancel()
 	var running uint64
-	err := wait.Until(limited, wait.Every(commandCheck), func() (bool, error) {
+	err := wait.Poll(ctx, commandWait, commandCheck, func() (bool, error) {
 		if running = d.Replayer.Status().Running; running != 0 {
 			d.reportWait(false, "waiting up to %[2]s for the command of entry %[1]d to finish", running, commandWait)
 		}

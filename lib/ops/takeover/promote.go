@@ -296,9 +296,7 @@ func (p *promotion) tryManager(request func() error) (answers bool, err error) {
 	}
 	if err = request(); mayPass(err) {
 		p.Notef("waiting up to %s: %v", human.Duration(settleLimit), err)
-		ctx, cancel := context.WithTimeout(p.Ctx, settleLimit)
-		defer cancel()
-		_ = wait.Until(ctx, wait.Every(250*time.Millisecond), func() (bool, error) {
+		_ = wait.Poll(p.Ctx, settleLimit, 250*time.Millisecond, func() (bool, error) {
 			err = request()
 			return !mayPass(err), nil
 		})

@@ -127,12 +127,7 @@ const askEvery = 50 * time.Millisecond
 // Await asks the daemon again and again until done returns true. After limit, it returns
 // context.DeadlineExceeded; with 0 there is no limit.
 func (b *Balancing) Await(c context.Context, limit time.Duration, done func(*lb.Report) bool) error {
-	ctx, cancel := context.WithCancel(c)
-	if limit > 0 {
-		ctx, cancel = context.WithTimeout(c, limit)
-	}
-	defer cancel()
-	return wait.Until(ctx, wait.Every(askEvery), func() (bool, error) {
+	return wait.Poll(c, cmp.Or(limit, local.Forever), askEvery, func() (bool, error) {
 		report, err := b.Ask(c)
 		if fault.CodeOf(err) == fault.TimedOut {
 			return false, nil // the server is overloaded

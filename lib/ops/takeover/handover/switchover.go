@@ -118,9 +118,7 @@ func errSwitching() error {
 // beginSwitch sets r.switching, or returns a refusal if this manager cannot be replaced now. It first waits up to
 // undoLimit for an earlier switchover to end: a promote that was killed may run again before its switchover is undone.
 func (r *Role) beginSwitch(ctx context.Context) error {
-	limited, cancel := context.WithTimeout(ctx, undoLimit)
-	defer cancel()
-	if wait.Until(limited, wait.Every(stopCheck), func() (bool, error) { return !r.switching.Load(), nil }) != nil {
+	if wait.Poll(ctx, undoLimit, stopCheck, func() (bool, error) { return !r.switching.Load(), nil }) != nil {
 		return errSwitching()
 	}
 	if err := r.CheckReplaceable(ctx); err != nil {
