@@ -121,7 +121,7 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 		list[KindDNS] = secondaryApplier{zoneApplier{s, now}}
 		list[KindManager] = &managerApplier{server: s, now: now}
 		list[KindWatch], list[alert.Kind] = passiveApplier[pulse.Watch]{}, passiveApplier[alert.Spec]{}
-		list[statebackup.CopyKind] = statebackup.Copier{Shelf: Shelf(s), Now: now, Fetch: func(ctx context.Context, name string, w io.Writer) error {
+		list[statebackup.CopyKind] = statebackup.Copier{Shelf: s.Shelf(), Now: now, Fetch: func(ctx context.Context, name string, w io.Writer) error {
 			client, err := s.ManagerClient(ctx, nil, now)
 			if err != nil {
 				return err
@@ -198,7 +198,7 @@ func LoadFor(ctx context.Context, s *local.Server, members []cluster.Registratio
 		// The nodes copy the last backup. If its file is gone, as after a restore, they keep the copies
 		// that they have.
 		c.Backup = &statebackup.Copy{Keep: keep}
-		f, size, err := Shelf(s).Open(last.Name)
+		f, size, err := s.Shelf().Open(last.Name)
 		if err == nil {
 			f.Close()
 		}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
-	"iwx/lib/cluster/statebackup"
 	"iwx/lib/converge"
 	"iwx/lib/local"
 	"iwx/lib/sys/lists"
@@ -110,11 +109,6 @@ func CheckManager(ctx context.Context, s *local.Server, addr netip.AddrPort, now
 	client.SetManagers([]netip.AddrPort{addr})
 	_, err = client.Hello(ctx)
 	return err
-}
-
-// Shelf returns the directory with the daily backups of the server's cluster.
-func Shelf(s *local.Server) statebackup.Shelf {
-	return statebackup.Shelf{Dir: s.Backups, Cluster: s.Identity.ClusterName}
 }
 
 // FetchCertificate fetches a site's certificate and its key from the manager; nil if no site has it

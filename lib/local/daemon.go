@@ -26,11 +26,6 @@ func QueueDaemon(paths host.Paths) Daemon {
 	return newDaemon(paths, paths.Run, "iwx-queued", "systemctl start iwx-queued")
 }
 
-// Balancer returns iwx-lb daemon on the server of paths.
-func Balancer(paths host.Paths) Daemon {
-	return newDaemon(paths, paths.Balance, "iwx-lb daemon", "iwx-lb start")
-}
-
 // newDaemon returns the daemon with the run directory dir and the command name. booted is the command that
 // starts it under systemd.
 func newDaemon(paths host.Paths, dir, name, booted string) Daemon {

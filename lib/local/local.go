@@ -12,6 +12,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/statebackup"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
@@ -92,7 +93,7 @@ func OpenManager(c *cli.Context, what string) (*Server, error) {
 	if err := s.CheckManager(what); err != nil {
 		return nil, err
 	}
-	return s, s.CheckFence(c, fault.Failed)
+	return s, s.CheckFence(c)
 }
 
 // CheckManager fails on a node, and names the manager. what ends the error's sentence.
@@ -105,13 +106,13 @@ func (s *Server) CheckManager(what string) error {
 		"run this on the manager, at %s", s.Identity.Manager.Addr())
 }
 
-// CheckFence fails, with the exit code, if another manager has replaced this one.
-func (s *Server) CheckFence(ctx context.Context, code fault.Code) error {
+// CheckFence fails if another manager has replaced this one.
+func (s *Server) CheckFence(ctx context.Context) error {
 	successor, err := s.Store.Successor(ctx)
 	if err != nil {
 		return err
 	}
-	return successor.Err(code)
+	return successor.Err(fault.Failed)
 }
 
 // Close closes the state, if it is open.
@@ -207,7 +208,14 @@ func (s *Server) PokeBalance() {
 func (s *Server) QueueDaemon() Daemon { return QueueDaemon(s.Paths) }
 
 // Balancer returns iwx-lb daemon on this server.
-func (s *Server) Balancer() Daemon { return Balancer(s.Paths) }
+func (s *Server) Balancer() Daemon {
+	return newDaemon(s.Paths, s.Balance, "iwx-lb daemon", "iwx-lb start")
+}
+
+// Shelf returns where this server keeps daily backups.
+func (s *Server) Shelf() statebackup.Shelf {
+	return statebackup.Shelf{Dir: s.Backups, Cluster: s.Identity.ClusterName}
+}
 
 // Forever is the limit of a Wait without one.
 const Forever = 100 * 365 * 24 * time.Hour

@@ -95,7 +95,7 @@ func (d *daemonBase) newRules(c *cli.Context) (*cluster.Manager, error) {
 		Store: d.Store, Signer: &cluster.Keys{CA: ca, Log: logKey, Cluster: d.Identity.ClusterID, Now: c.Now},
 		Identity: d.Identity, Facts: facts,
 		Version: suite.Version, Now: c.Now, Log: d.log,
-		Pulse: balancer.ForwardPulse(d.Paths, d.log), OpenBackup: desired.Shelf(d.Server).Open,
+		Pulse: balancer.ForwardPulse(d.Paths, d.log), OpenBackup: d.Shelf().Open,
 		SiteCertificate: d.Store.SiteCertificate, MailDirectory: d.Store.Mail,
 	}
 	rules.Health.Store(&takeover.OpenMonitor(d.Server).Health)

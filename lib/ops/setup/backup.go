@@ -135,11 +135,6 @@ type Backup struct {
 	standby string // the standby's public key
 }
 
-// Shelf is where this server keeps daily backups.
-func (here *Host) Shelf() statebackup.Shelf {
-	return statebackup.Shelf{Dir: here.Backups, Cluster: here.Identity.ClusterName}
-}
-
 // BackUp collects a backup and passes it to write, which returns where it has gone. It locks out other runs of
 // iwx-cluster-setup.
 func (here *Host) BackUp(write func(Backup) (where string, err error)) error {

@@ -62,7 +62,7 @@ func (here *Host) Configure(changes []Change, dryRun bool) (err error) {
 	} else {
 		here.Notef("%s: nothing to change", strings.Join(keys, ", "))
 	}
-	if slices.ContainsFunc(keys, ofSited) && here.EnablesUnits() {
+	if slices.ContainsFunc(keys, ofSited) && here.HasSystemd() {
 		if err := systemd.Do(here.Ctx, "try-reload-or-restart", "iwx-sited.service"); err != nil {
 			return err
 		}
@@ -73,7 +73,7 @@ func (here *Host) Configure(changes []Change, dryRun bool) (err error) {
 	if i := slices.IndexFunc(keys, perServer); i >= 0 {
 		here.Notef("hint: %s applies to this server only; for the nodes: iwx-queue add --baseline -- iwx-cluster-setup config ...", keys[i])
 	}
-	if slices.ContainsFunc(keys, func(key string) bool { return strings.HasPrefix(key, "metrics.") }) && here.EnablesUnits() {
+	if slices.ContainsFunc(keys, func(key string) bool { return strings.HasPrefix(key, "metrics.") }) && here.HasSystemd() {
 		err = here.restartMetrics()
 	}
 	if slices.ContainsFunc(keys, inTemplates) {

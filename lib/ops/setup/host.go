@@ -170,9 +170,6 @@ func Describe(id *cluster.Identity) string {
 	return "node " + id.Name + " of cluster " + id.ClusterName
 }
 
-// EnablesUnits reports whether setup enables units on this server.
-func (here *Host) EnablesUnits() bool { return here.HasSystemd() }
-
 // Lock keeps other runs of iwx-cluster-setup from changing this server, until the verb has ended. It
 // locks the directory of the state itself, so that no file is left.
 func (here *Host) Lock() (err error) {

@@ -166,7 +166,7 @@ const apiLimit = 5 * time.Minute
 // AwaitAPI waits until nodes can connect: the daemon has systemd start iwx-api, which takes minutes on an overloaded
 // server. Without systemd it does nothing.
 func (here *Host) AwaitAPI(manager netip.AddrPort) error {
-	if !here.EnablesUnits() {
+	if !here.HasSystemd() {
 		return nil
 	}
 	defer here.AnnounceIfSlow("wait until nodes can connect")()
@@ -184,7 +184,7 @@ func (here *Host) AwaitAPI(manager netip.AddrPort) error {
 
 // PrintStart prints how to start the daemon if systemd does not do it.
 func (here *Host) PrintStart() {
-	if !here.EnablesUnits() {
+	if !here.HasSystemd() {
 		here.Notef("start the daemon manually: %s", local.QueueDaemon(here.Paths).Start)
 	}
 }

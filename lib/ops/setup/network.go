@@ -53,7 +53,7 @@ func (here *Host) changeNetwork(to netip.AddrPort) (done bool, err error) {
 	if err := here.Store.SetIdentity(ctx, id); err != nil {
 		return false, err
 	}
-	if here.EnablesUnits() { // the daemons read their own address only once
+	if here.HasSystemd() { // the daemons read their own address only once
 		if err = systemd.Do(ctx, "try-restart", local.DaemonUnit, local.BalanceUnit); err == nil {
 			err = here.AwaitAPI(to)
 		}

@@ -110,7 +110,7 @@ func (here *Host) joinAndWait(token *join.Token, ignore []string) error {
 
 	// Wait for the daemon to apply the profile, with the mounts of the shared storage. It repeats
 	// failed items within half a minute, such as a mount that the NFS server does not allow yet.
-	if here.EnablesUnits() {
+	if here.HasSystemd() {
 		ended := here.AnnounceIfSlow("wait until this server has applied its profile")
 		var status converge.Status
 		late, err := here.Wait(here.Ctx, 40*time.Second, func() (bool, error) {

@@ -43,7 +43,7 @@ func (here *Host) Reset(o ResetOptions) error {
 			return err
 		}
 		if len(members) > 0 {
-			if err := here.CheckFence(here.Ctx, fault.Failed); err != nil {
+			if err := here.CheckFence(here.Ctx); err != nil {
 				return err // the nodes are its successor's, and must not be reset
 			}
 			names := lists.Map(members, func(n cluster.Node) string { return n.Name })
@@ -108,12 +108,12 @@ func (here *Host) reset(notify bool) error {
 	if err := here.listStrandedFiles(); err != nil {
 		return err
 	}
-	if here.Identity != nil && here.IsManager() && here.EnablesUnits() { // iwx-lb start enables it, and on a node it would fail for ever
+	if here.Identity != nil && here.IsManager() && here.HasSystemd() { // iwx-lb start enables it, and on a node it would fail for ever
 		if err := systemd.Do(here.Ctx, "disable --no-reload", local.BalanceUnit); err != nil {
 			return err
 		}
 	}
-	if here.Identity != nil && here.IsManager() && here.CheckFence(here.Ctx, fault.Failed) == nil {
+	if here.Identity != nil && here.IsManager() && here.CheckFence(here.Ctx) == nil {
 		// A manager that has been waiting since its boot is still read-only. A restart of MariaDB ends that too.
 		_ = database.ReplicaOf(here.Server).Lead(here.Ctx, false)
 	}

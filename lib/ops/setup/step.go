@@ -125,7 +125,7 @@ func (here *Host) UnitStep(units ...string) Step {
 	return Step{
 		what: "enable and start " + strings.Join(units, " and "),
 		done: func() (bool, error) {
-			if !here.EnablesUnits() {
+			if !here.HasSystemd() {
 				return true, nil
 			}
 			return systemd.IsActive(here.Ctx, units...)

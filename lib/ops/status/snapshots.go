@@ -52,7 +52,7 @@ func (r *inspection) reportFiles() error {
 
 // withTimer adds to a hint how to see why a unit has not run.
 func (r *inspection) withTimer(hint, unit string) string {
-	if r.EnablesUnits() {
+	if r.HasSystemd() {
 		hint += "\ncheck the timer: systemctl status " + unit + ".timer; journalctl -u " + unit
 	}
 	return hint

@@ -135,7 +135,7 @@ func (r *inspection) collect() error {
 			since, what = wait.Since(r.Identity.SetupAt, r.Now()), "no backup has been made since setup, %s ago"
 		}
 		hint := "back up now, and add this to a daily cron job: iwx-cluster-setup backup"
-		if r.EnablesUnits() {
+		if r.HasSystemd() {
 			hint = "back up now: iwx-cluster-setup backup\nfind out why it did not run: systemctl status " + setup.BackupTimer + "; journalctl -u iwx-backup"
 		}
 		if since > backupLate {

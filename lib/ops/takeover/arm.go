@@ -347,7 +347,7 @@ func pauseOnStandby(here *setup.Host, until time.Time) error {
 
 // Override lets a manager serve that is waiting for the standby or the witness after a boot.
 func Override(here *setup.Host) error {
-	if err := cmp.Or(here.CheckManager("only the manager waits at boot"), here.CheckFence(here.Ctx, fault.Failed)); err != nil {
+	if err := cmp.Or(here.CheckManager("only the manager waits at boot"), here.CheckFence(here.Ctx)); err != nil {
 		return err
 	}
 	if here.IsCleared() {

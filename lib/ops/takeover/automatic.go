@@ -18,7 +18,6 @@ import (
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/database"
-	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/atomicfile"
@@ -81,7 +80,7 @@ func CheckFit(s *local.Server, spec standby.Spec, seen, now time.Time) (err erro
 		return fault.Hint(fault.New(fault.Failed, "the mirror is incomplete or too old: %s", step.Reason), "%s", show)
 	}
 	key, _ := standby.Key(s.StandbyKey).Read()
-	shelf := desired.Shelf(s)
+	shelf := s.Shelf()
 	list, err := shelf.List(now)
 	if err == nil && !slices.ContainsFunc(list, func(b statebackup.Kept) bool { return statebackup.Opens(shelf.Path(b.Name), key) }) {
 		err = fault.Hint(fault.New(fault.Failed, "the standby has no backup that it can decrypt"), "on the manager: iwx-cluster-setup backup")

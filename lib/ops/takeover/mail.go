@@ -121,7 +121,7 @@ func (p *promotion) pagesFirst() bool { return p.known.Automatic }
 
 // startMail halts a node's mail servers, and starts the manager's in the background, unless that has been done.
 func (p *promotion) startMail() error {
-	if p.mail != nil || !p.EnablesUnits() || p.QueueDaemon().Runs() {
+	if p.mail != nil || !p.HasSystemd() || p.QueueDaemon().Runs() {
 		return nil
 	}
 	profile, err := desired.Desired(p.Ctx, p.Server)

@@ -390,7 +390,7 @@ func (p *promotion) describe() error {
 // It also stops an iwx-site that this node is replaying, which has the node's state open and may hang on the lost
 // manager's share. serveSites applies that change later. Other commands keep running.
 func (p *promotion) stopDaemon() error {
-	if p.EnablesUnits() {
+	if p.HasSystemd() {
 		if err := systemd.Do(p.Ctx, "stop", local.DaemonUnit); err != nil {
 			return err
 		}

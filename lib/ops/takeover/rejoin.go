@@ -342,7 +342,7 @@ func (r *rejoining) moveShare(share string) error {
 	if !isMountPoint(m.to) {
 		return m.byHand("it is not mounted")
 	}
-	if r.EnablesUnits() { // a node's mount has the same name as the unit that systemd made of the old entry
+	if r.HasSystemd() { // a node's mount has the same name as the unit that systemd made of the old entry
 		if err := systemd.Do(r.Ctx, "daemon-reload"); err != nil {
 			return err
 		}

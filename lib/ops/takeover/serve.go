@@ -42,7 +42,7 @@ func (p *promotion) serve() error {
 	if err != nil {
 		return err
 	}
-	if p.EnablesUnits() && !p.QueueDaemon().Runs() { // else the daemon has done it
+	if p.HasSystemd() && !p.QueueDaemon().Runs() { // else the daemon has done it
 		if err := p.beginServing(&balancing); err != nil {
 			return err
 		}
@@ -248,7 +248,7 @@ func (p *promotion) routeAddresses() error {
 func (p *promotion) enableUnits() {
 	mirror, _ := standby.ReadState(mirrorDir(p.Server))
 	units := slices.DeleteFunc(setup.AllOptionalUnits(), func(unit string) bool { return !slices.Contains(mirror.Units, unit) })
-	if len(units) == 0 || !p.EnablesUnits() {
+	if len(units) == 0 || !p.HasSystemd() {
 		return
 	}
 	if _, err := p.TakeSteps([]setup.Step{p.UnitStep(units...)}); err != nil {

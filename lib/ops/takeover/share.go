@@ -89,7 +89,7 @@ func (p *promotion) takeShares() error {
 // enableWithManager enables the mounts together with the manager's units, which serve starts. Each call of systemctl
 // enable makes systemd reload all units, and clients are waiting.
 func (p *promotion) enableWithManager(mounts []string) error {
-	if !p.EnablesUnits() {
+	if !p.HasSystemd() {
 		return systemd.Do(p.Ctx, "enable", mounts...)
 	}
 	balancing, err := p.Store.Balancing(p.Ctx)

@@ -34,7 +34,7 @@ func Open(ctx context.Context, s *local.Server) (*Balancing, error) {
 	if err := s.CheckManager("load balancing is managed on the manager"); err != nil {
 		return nil, err
 	}
-	if err := s.CheckFence(ctx, fault.Failed); err != nil {
+	if err := s.CheckFence(ctx); err != nil {
 		return nil, err
 	}
 	b := &Balancing{Server: s}

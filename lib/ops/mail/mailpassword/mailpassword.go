@@ -158,7 +158,7 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) {
 // change sets a new password if the current one is right. It fails only if nothing has changed. client is the value
 // of guard.WebmailField, or "".
 func (s *Service) change(ctx context.Context, server *local.Server, account, current, next, client string) error {
-	if err := errors.Join(server.CheckManager("passwords can only be changed on the manager"), server.CheckFence(ctx, fault.Failed)); err != nil {
+	if err := errors.Join(server.CheckManager("passwords can only be changed on the manager"), server.CheckFence(ctx)); err != nil {
 		return err
 	}
 	before, err := server.Store.MailAddress(ctx, account)
