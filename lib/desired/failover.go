@@ -88,10 +88,8 @@ func (c *Cluster) ReplacesBroken() bool {
 // Floating returns the addresses that move with the manager's role: the quorum IP and the virtual IPs.
 func (c *Cluster) Floating() (list []netip.Addr) {
 	list = lists.Map(c.Identity.ManagerAddresses(), netip.AddrPort.Addr)
-	for _, v := range c.Balancing.VIPs {
-		if !c.Balancing.External && !slices.Contains(list, v.Addr) {
-			list = append(list, v.Addr)
-		}
+	if !c.Balancing.External {
+		list = lists.AppendNew(list, c.Balancing.Addrs()...)
 	}
 	return list
 }

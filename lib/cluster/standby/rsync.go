@@ -1,7 +1,6 @@
 package standby
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -335,5 +334,5 @@ func (t *lastOutput) Write(p []byte) (int, error) {
 
 // String returns the text in one line.
 func (t *lastOutput) String() string {
-	return strings.Join(strings.Fields(strings.ToValidUTF8(string(bytes.TrimSpace(t.text)), "")), " ")
+	return strings.Join(strings.Fields(strings.ToValidUTF8(string(t.text), "")), " ")
 }

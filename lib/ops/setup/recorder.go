@@ -3,13 +3,11 @@ package setup
 import (
 	"context"
 	"crypto/rand"
-	"errors"
-	"io/fs"
-	"os"
 
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/local"
 	"iwx/lib/queue"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 )
 
@@ -35,9 +33,9 @@ func (r *ChangeRecorder) Record(ctx context.Context) error {
 	if r.Server.Store.MayAppend(ctx) != nil {
 		return nil // wait: iwx-queue recover may still bring back the former key, and later settings
 	}
-	text, err := os.ReadFile(r.Server.Paths.Config)
-	if err == nil || errors.Is(err, fs.ErrNotExist) {
-		err = r.Server.Store.SaveSettings(ctx, string(text))
+	text, err := atomicfile.ReadText(r.Server.Paths.Config)
+	if err == nil {
+		err = r.Server.Store.SaveSettings(ctx, text)
 	}
 	if err != nil {
 		return err

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -185,7 +184,7 @@ func (p *promotion) merge() error {
 	p.enableUnits()
 
 	// The mirror is the share from here on. If this server becomes the standby again, it has to copy all files once.
-	if err := standby.Forget(filepath.Join("/", p.Root, p.Config.Standby.Directory)); err != nil {
+	if err := standby.Forget(mirrorDir(p.Server)); err != nil {
 		return err
 	}
 	if recovery != nil {

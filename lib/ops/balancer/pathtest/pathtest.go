@@ -142,9 +142,7 @@ func exchange(ctx context.Context, pathTest *cluster.PathTest) ([]netip.Addr, er
 	var round []vip.Packet
 	for _, p := range pathTest.Paths {
 		for _, from := range []netip.Addr{host.SourceTo(p.Manager), p.VIP} {
-			if packet := (vip.Packet{From: from, To: p.Manager, Text: pathTest.Nonce}); !slices.Contains(round, packet) {
-				round = append(round, packet)
-			}
+			round = lists.AppendNew(round, vip.Packet{From: from, To: p.Manager, Text: pathTest.Nonce})
 		}
 	}
 	sent := make(chan error, 1)

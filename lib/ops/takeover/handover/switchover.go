@@ -354,10 +354,7 @@ func (r *Role) clientAddresses(ctx context.Context) (addresses []netip.Addr, exc
 	for _, at := range r.Rules.CurrentIdentity().ManagerAddresses() {
 		addresses, except = append(addresses, at.Addr()), append(except, at.Port())
 	}
-	for _, v := range setup.VIPs {
-		addresses = append(addresses, v.Addr)
-	}
-	return addresses, except, nil
+	return append(addresses, setup.Addrs()...), except, nil
 }
 
 // checkIdle fails while an engine has open connections of clients at the selected ports.
