@@ -37,21 +37,18 @@ func (r *inspection) reportDisk() {
 
 // reportReserve notes what the reserve for shared services lacks.
 func (r *inspection) reportReserve() {
-	note := func(state, detail string) {
-		r.Own = append(r.Own, condition.Condition{Kind: condition.KindReserve, State: state, Detail: detail, Advice: true})
-	}
 	if missing := reserve.Missing(r.Paths); missing != "" {
 		command := "iwx-cluster-setup install reserve"
 		if r.IsManager() {
 			command = "iwx-node exec " + command
 		}
-		note("missing", "to "+missing+": "+command)
+		r.note(condition.KindReserve, "missing", "to "+missing+": "+command)
 	} else if homes := r.Config.Homes(); r.IsManager() && reserve.Enabled(r.Paths) && reserve.Exposed(r.Paths, homes) {
 		rows, _ := r.Store.Sites(r.ctx) // The check of the sites reports the error.
 		if account.CheckQuotas(homes) == nil && !slices.ContainsFunc(rows, func(s state.SiteRow) bool { return s.Site.Quota == 0 }) {
 			return
 		}
-		note("ballast only", "a customer who keeps writing can still fill the disk; set quotas, or give "+homes+" its own file system; see iwx-limits(7)")
+		r.note(condition.KindReserve, "ballast only", "a customer who keeps writing can still fill the disk; set quotas, or give "+homes+" its own file system; see iwx-limits(7)")
 	}
 }
 

@@ -30,9 +30,8 @@ func (r *inspection) suggestBySite(own *site.Report, nodes []nodestatus.Row) err
 		if setup.Engine != "haproxy" {
 			hint = "iwx-lb engine haproxy; " + hint
 		}
-		r.Own = append(r.Own, condition.Condition{Kind: condition.KindSites, State: "short of memory", Advice: true,
-			Detail: "sites keep being stopped for lack of memory on " + strings.Join(crowded, ", ") +
-				"; to run each site on one server instead of all: " + hint})
+		r.note(condition.KindSites, "short of memory", "sites keep being stopped for lack of memory on "+strings.Join(crowded, ", ")+
+			"; to run each site on one server instead of all: "+hint)
 	}
 	return err
 }

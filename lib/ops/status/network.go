@@ -27,18 +27,15 @@ func (r *inspection) reportNetwork() error {
 		return err
 	}
 	r.Own = append(r.Own, balancer.PathConditions(r.Server, &c.Balancing)...)
-	note := func(kind, state, detail string) {
-		r.Own = append(r.Own, condition.Condition{Kind: kind, State: state, Detail: detail, Advice: true})
-	}
 	private, anyPublic := c.Unpublished()
 	if private != nil {
-		note(condition.KindAddresses, "private", "the internet cannot reach "+human.JoinAtMost(private, 4)+"; behind NAT, set cluster.public_addresses, see iwx-network(7)")
+		r.note(condition.KindAddresses, "private", "the internet cannot reach "+human.JoinAtMost(private, 4)+"; behind NAT, set cluster.public_addresses, see iwx-network(7)")
 	}
 	if anyPublic && !r.Config.Cluster.Firewall {
-		note(condition.KindFirewall, "off", "NFS and MariaDB may be open to the internet: iwx-cluster-setup enable firewall")
+		r.note(condition.KindFirewall, "off", "NFS and MariaDB may be open to the internet: iwx-cluster-setup enable firewall")
 	}
 	if r.Config.LB.Proxies != "" && !c.Balancing.External {
-		note(condition.KindProxies, "unused", "it applies only to an external balancer; for a CDN, set lb.cdn")
+		r.note(condition.KindProxies, "unused", "it applies only to an external balancer; for a CDN, set lb.cdn")
 	}
 	if firewall.UFW("/") != nil { // asking firewalld would take too long
 		h := r.PreflightHost(preflight.Manager)

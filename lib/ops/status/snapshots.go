@@ -38,7 +38,7 @@ func (r *inspection) reportFiles() error {
 		if !last.FailedAt.IsZero() {
 			r.add(condition.KindSnapshot, "failed", condition.Failed, "not all databases were dumped: "+last.Error, "iwx-backup create --if-configured")
 		}
-		r.Own = append(r.Own, condition.Condition{Kind: condition.KindRepository, State: "not set", Advice: true, Detail: "sites and mailboxes are not backed up; see iwx-backup(7)"})
+		r.note(condition.KindRepository, "not set", "sites and mailboxes are not backed up; see iwx-backup(7)")
 		return nil
 	}
 	if since, err := r.Store.MailLost(r.ctx); err != nil {
@@ -102,7 +102,7 @@ func (r *inspection) reportVerification(last state.Snapshot) error {
 	case whole.Result == state.VerifiedRepaired:
 		r.add(condition.KindVerify, "repaired", condition.Warning, whole.Detail, "check the repository's disk; the next verification will clear this warning: "+hint+" --daily")
 	case whole.Detail != "":
-		r.Own = append(r.Own, condition.Condition{Kind: condition.KindVerify, State: "in part", Advice: true, Detail: whole.Detail})
+		r.note(condition.KindVerify, "in part", whole.Detail)
 	}
 	return nil
 }

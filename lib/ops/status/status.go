@@ -92,6 +92,11 @@ func (r *inspection) add(kind, state string, severity condition.Severity, detail
 	r.Own = append(r.Own, condition.Condition{Kind: kind, State: state, Severity: severity, Detail: detail, Hint: hint})
 }
 
+// note adds advice, which appears only on the status page.
+func (r *inspection) note(kind, state, detail string) {
+	r.Own = append(r.Own, condition.Condition{Kind: kind, State: state, Detail: detail, Advice: true})
+}
+
 // addHere adds conditions that have the name of this server, without it.
 func (r *inspection) addHere(list []condition.Condition) {
 	r.Own = append(r.Own, lists.Map(list, condition.Condition.Here)...)
