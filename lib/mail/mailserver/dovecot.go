@@ -159,6 +159,8 @@ protocol imap {
 {{end}}{{if .Sieve}}
 # Mail gets the vacation reply, and passes the account's own filters. Spam that they leave is filed into Junk.
 submission_host = {{.Submission}}
+# A redirect or reply that times out is never retried, and a busy Postfix can take longer than the default 30 seconds.
+submission_timeout = 2 mins
 {{if .New}}protocol lmtp {
   mail_plugins {
     sieve = yes
