@@ -271,6 +271,7 @@ func lost(t *testing.T, a reply, until State) (most time.Duration) {
 }
 
 func TestCheckerFindsLoss(t *testing.T) {
+	t.Parallel()
 	testenv.Long(t)
 	for _, tt := range []struct {
 		name string

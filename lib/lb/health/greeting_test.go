@@ -16,6 +16,7 @@ import (
 // TestBadGreetingIsSeen: a service that begins to send wrong greetings at any moment is removed
 // after Fall checks, before the next one would be due, whichever way to it is in use.
 func TestBadGreetingIsSeen(t *testing.T) {
+	t.Parallel()
 	testenv.Long(t)
 	for _, inUse := range []string{"proxy", "plain"} {
 		inWorld(t, func(t *testing.T, w *world) {
@@ -47,6 +48,7 @@ func TestBadGreetingIsSeen(t *testing.T) {
 
 // TestDovecotGreetsBadly makes a real Dovecot speak another protocol at its IMAP port, ten times.
 func TestDovecotGreetsBadly(t *testing.T) {
+	t.Parallel()
 	testenv.NeedRoot(t)
 	p := install(t)
 	speak := func(protocol string) {
