@@ -67,10 +67,10 @@ check-all:
 	@./testscripts/run/parts --resume check check-services staticcheck demo bench-quick test-slow histories race-all \
 	  check-lab check-lab-bare
 
-# The lab's parts of check-all, which resume script by script.
+# The lab's parts of check-all, which run two scripts at a time and resume script by script.
 check-lab-bare: RELEASE = bare
 check-lab check-lab-bare:
-	$(MAKE) lab RELEASE=$(RELEASE) KERNEL=testing LEDGER=testscripts/run/ledger
+	$(MAKE) lab RELEASE=$(RELEASE) KERNEL=testing JOBS=$(or $(JOBS),2) LEDGER=testscripts/run/ledger
 
 # What a replica and a restored manager get back of the state, after many random histories.
 histories:
@@ -89,7 +89,7 @@ test-slow:
 # kills show the detector nothing new. SQLite, translated from C, is left out: it would take most of the time.
 RACE = $(SUITE) only -race -gcflags='modernc.org/sqlite/lib=-race=false' -short
 race:
-	$(RACE) -timeout 25m ./lib/lb/health ./lib/ops/balancer
+	$(RACE) -parallel 6 -timeout 25m ./lib/lb/health ./lib/ops/balancer
 
 race-all:
 	$(RACE) -timeout 60m ./lib/... ./testscripts/tools/...
@@ -161,7 +161,7 @@ LAB = $(if $(filter testing,$(KERNEL)),kernel=$$(./testscripts/lab/kernel) && PA
 CHOSEN = $(shell ls $(SCRIPTS) | sed -n 's/\.txtar$$//p' | grep -E '$(RUN)')
 lab: packages $(if $(filter mail packages upgrade wordpress,$(CHOSEN)),later)
 	./testscripts/run/prepare lab $(RELEASE)
-	$(LAB) -scripts '$(SCRIPTS)' -release '$(RELEASE)' -run '$(RUN)' $(LEDGER:%=-ledger %)
+	$(LAB) -scripts '$(SCRIPTS)' -release '$(RELEASE)' -run '$(RUN)' $(JOBS:%=-jobs %) $(LEDGER:%=-ledger %)
 
 # A cluster is upgraded from Debian 12 to 13. That takes half an hour with KERNEL=testing, and else
 # hours: packages are installed slowly in user mode.
@@ -217,8 +217,8 @@ lab lab-upgrade lab-shell bench-lb later: COMPRESS = fast
 packages: build
 	rm -f '$(DIST)'/iwx_*.deb '$(DIST)'/iwx-*.rpm
 	./packaging/stage '$(DIST)/stage' '$(VERSION)'
-	for p in deb rpm; do (cd '$(DIST)/stage' && export VERSION='$(VERSION)' ARCH=$$($(GO) env GOARCH) && \
-	  env -u GOARCH $(GO) run $(NFPM) package -f '$(CURDIR)/packaging/nfpm.yaml' -p $$p -t ..) || exit 1; done
+	cd '$(DIST)/stage' && export VERSION='$(VERSION)' ARCH=$$($(GO) env GOARCH) && echo deb rpm | \
+	  xargs -n 1 -P 2 env -u GOARCH $(GO) run $(NFPM) package -f '$(CURDIR)/packaging/nfpm.yaml' -t .. -p
 	env -u GOARCH $(GO) run ./packaging/compress '$(COMPRESS)' '$(DIST)'/iwx_*.deb '$(DIST)'/iwx-*.rpm
 
 # $(DIST)/repo gets a repository for apt and dnf with packages for each of ARCHES, signed by KEY.
