@@ -1,6 +1,7 @@
 package nodestatus
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -161,14 +162,17 @@ func mirrorCondition(m *cluster.MirrorStatus, now time.Time) condition.Condition
 			c.Detail += "; " + human.Size(m.Received) + " so far"
 		}
 	}
+	reason, hint := m.Error, "if this persists, check the journal on {node}: journalctl -u iwx-queued"
+	if m.Missed == standby.NoRoom {
+		reason, hint = cmp.Or(reason, m.Missed), "delete files on the manager, or free up space on {node}: df -h; df -i"
+	}
 	if !m.IsOld(now) {
 		usual := time.Minute
 		if !m.Continuous {
 			usual += time.Duration(m.Interval) * time.Millisecond
 		}
 		if m.Missed == standby.NoRoom {
-			c.State, c.Severity, c.Detail = "full", condition.Warning, m.Missed
-			c.Hint = "delete files on the manager, or free up space on {node}: df -h; df -i"
+			c.State, c.Severity, c.Detail, c.Hint = "full", condition.Warning, m.Missed, hint
 		} else if lag := wait.Since(c.Since, now); m.LastFullCopy != 0 && lag > usual {
 			c.State, c.Advice = mirrorBehind, true
 			c.Detail = "files changed in the last " + human.Age(lag) + " may be missing on the standby"
@@ -177,12 +181,12 @@ func mirrorCondition(m *cluster.MirrorStatus, now time.Time) condition.Condition
 		}
 		return c
 	}
-	c.Severity, c.Hint = condition.Warning, "if this persists, check the journal on {node}: journalctl -u iwx-queued"
+	c.Severity, c.Hint = condition.Warning, hint
 	if m.LastFullCopy != 0 {
 		c.State, c.Detail = "old", "the standby's copy of the site files is from "+human.Age(wait.Since(c.Since, now))+" ago"
 	}
-	if m.Error != "" {
-		c.Detail += ": " + m.Error
+	if reason != "" {
+		c.Detail += ": " + reason
 	}
 	return c
 }

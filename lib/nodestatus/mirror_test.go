@@ -1,6 +1,7 @@
 package nodestatus
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -34,5 +35,9 @@ func TestFullMirrorNeedsAttention(t *testing.T) {
 	status := &cluster.MirrorStatus{LastFullCopy: now.UnixMilli(), Interval: 300_000, Missed: standby.NoRoom}
 	if c := mirrorCondition(status, now); c.State != "full" || c.Severity != condition.Warning {
 		t.Errorf("got %+v", c)
+	}
+	later := mirrorCondition(status, now.Add(time.Hour))
+	if later.State != "old" || !strings.HasSuffix(later.Detail, standby.NoRoom) || !strings.Contains(later.Hint, "df -h") {
+		t.Errorf("an hour later, the cause is missing: %+v", later)
 	}
 }
