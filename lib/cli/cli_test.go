@@ -271,6 +271,27 @@ func TestHangupsNeverKill(t *testing.T) {
 	}
 }
 
+// A hangup that arrives while the first one is being handled must not kill the verb.
+func TestRepeatedHangups(t *testing.T) {
+	for range 20 {
+		cmd := sampleProcess(t, "fail", "wait")
+		pipe, err := cmd.StderrPipe()
+		if err = cmp.Or(err, cmd.Start()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := bufio.NewReader(pipe).ReadString('\n'); err != nil {
+			t.Fatal(err)
+		}
+		go func() {
+			for cmd.Process.Signal(syscall.SIGHUP) == nil {
+			}
+		}()
+		if err := cmd.Wait(); cmd.ProcessState.ExitCode() != 129 {
+			t.Fatalf("ended with %v", err)
+		}
+	}
+}
+
 // TestSignalCancelsTheVerb: also a verb that reads an idle standard input.
 func TestSignalCancelsTheVerb(t *testing.T) {
 	in, held, err := os.Pipe()

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"sync"
 	"syscall"
 )
 
@@ -54,9 +55,17 @@ func catchSignals(cancel context.CancelCauseFunc) *interruptions {
 // catchHangup makes a lost terminal cancel the verb too, except under nohup(1).
 func (i *interruptions) catchHangup() {
 	if !signal.Ignored(syscall.SIGHUP) {
+		disarmHangup()
 		signal.Notify(i.hangup, syscall.SIGHUP)
 	}
 }
+
+// disarmHangup makes later calls of signal.Ignore safe. For a signal that arrives during such a call, Go takes the
+// action that was set before it installed its handler, and that must not be the default one, which kills.
+var disarmHangup = sync.OnceFunc(func() {
+	signal.Ignore(syscall.SIGHUP)
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
+})
 
 // outputFailed cancels the verb if the reader of its results has gone. Losing the reader of standard error only loses
 // messages.
@@ -66,8 +75,8 @@ func (i *interruptions) outputFailed(err error) {
 	}
 }
 
-// end gives the signals their default effect again. If the reader of stdout has gone, the process then dies of SIGPIPE,
-// as other programs in a pipeline do.
+// end gives all signals but SIGHUP their default effect again. If the reader of stdout has gone, the process then dies
+// of SIGPIPE, as other programs in a pipeline do.
 func (i *interruptions) end(ctx context.Context, stdout io.Writer) {
 	signal.Stop(i.stops)
 	signal.Stop(i.hangup)
