@@ -26,7 +26,8 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// A broken server leaves the pools after at most Every, stepLimit and lb.Settle together.
+// A broken server leaves the pools after at most Every, stepLimit and lb.Settle together. A program that hangs
+// as it starts gets one more test.
 const (
 	Every     = 2 * time.Second // between two tests
 	stepLimit = 4 * time.Second
@@ -42,12 +43,16 @@ type Tester struct {
 	unit   *unit.Site // as iwx-sited has it; nil if the sites need no programs
 	basis  string     // changes when the unit may have to
 	errors weblog.Errors
-	load   load // at the end of the previous test
+	load   load   // at the end of the previous test
+	silent string // the part that timed out in the previous test
 }
 
 // Test runs the steps that spec asks for, and returns nil if there are none. A failure is confirmed by a second try,
 // since a reload of the web server can cut a request short.
 func (t *Tester) Test(ctx context.Context, spec Spec) *health.SelfTest {
+	if t.load == (load{}) { // The average since boot says nothing about the load right now.
+		t.load = readLoad()
+	}
 	var r *round
 	for try := range 2 {
 		r = &round{Tester: t, ctx: ctx, SelfTest: &health.SelfTest{}}
@@ -58,7 +63,7 @@ func (t *Tester) Test(ctx context.Context, spec Spec) *health.SelfTest {
 			break
 		}
 	}
-	if r.Steps == nil {
+	if t.silent = r.unanswered; r.Steps == nil {
 		return nil
 	}
 	now := readLoad()
@@ -76,10 +81,11 @@ func (t *Tester) Test(ctx context.Context, spec Spec) *health.SelfTest {
 type round struct {
 	*Tester
 	*health.SelfTest
-	ctx      context.Context
-	server   *http.Client // of the shared web server
-	further  []string     // the steps that the page's settings ask for
-	timedOut bool         // Further requests would only delay the result.
+	ctx        context.Context
+	server     *http.Client // of the shared web server
+	further    []string     // the steps that the page's settings ask for
+	timedOut   bool         // Further requests would only delay the result.
+	unanswered string       // the part whose request timed out
 }
 
 // excused is an error that a customer can cause.
@@ -106,7 +112,10 @@ func (r *round) step(part string, test func(context.Context) error) (passed bool
 		// A web server that does not answer at all is left to the balancer's checks: its workers may all be busy.
 		if err = fmt.Errorf("no answer within %s", stepLimit); part == partWeb || r.load.overloaded(readLoad()) || !r.responds() {
 			err = excused{fmt.Errorf("%w; the server may be overloaded", err)}
+		} else if part != r.silent && r.justStarted(part) {
+			err = excused{fmt.Errorf("%w; it has only just started", err)}
 		}
+		r.unanswered = part
 	}
 	s := health.Step{Part: part, WaitsForManager: r.timedOut && (part == partShare || part == partDatabase)}
 	if err != nil {
@@ -117,6 +126,22 @@ func (r *round) step(part string, test func(context.Context) error) (passed bool
 }
 
 const partWeb, partShare, partDatabase = "web server", "share", "database"
+
+// partOf names the step that tests one of the self-test's programs.
+func partOf(svc unit.Service) string {
+	if svc.PHP == "" {
+		return "Apache of sites"
+	}
+	return "PHP " + svc.PHP
+}
+
+// justStarted reports whether the program of a step that has timed out was started during the step or shortly before.
+func (r *round) justStarted(part string) bool {
+	return r.unit != nil && slices.ContainsFunc(r.unit.Services, func(svc unit.Service) bool {
+		mark, err := os.Stat(unit.On(r.Root, nil).RunMark(svc.Name))
+		return partOf(svc) == part && err == nil && wait.Since(mark.ModTime(), r.Now()) < stepLimit+time.Second
+	})
+}
 
 // responds reports whether the web server still has a free worker.
 func (r *round) responds() bool {
@@ -158,9 +183,9 @@ func (r *round) web(spec Spec) {
 	for _, svc := range r.unit.Services {
 		if svc.PHP == "" {
 			own := r.client("unix", r.SiteSocket(svc.Name))
-			r.step("Apache of sites", func(ctx context.Context) error { return r.explain(r.expect(ctx, own, "/index.html", staticPage)) })
+			r.step(partOf(svc), func(ctx context.Context) error { return r.explain(r.expect(ctx, own, "/index.html", staticPage)) })
 			own.CloseIdleConnections()
-		} else if r.step("PHP "+svc.PHP, func(ctx context.Context) error { return r.page(ctx, web, svc.PHP, "php") }) {
+		} else if r.step(partOf(svc), func(ctx context.Context) error { return r.page(ctx, web, svc.PHP, "php") }) {
 			working = cmp.Or(working, svc.PHP)
 		}
 	}

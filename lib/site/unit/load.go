@@ -24,7 +24,7 @@ func (u Units) RunMark(service string) string { return filepath.Join(u.SiteRun, 
 
 // MarkRun creates the RunMark. It is empty unless the service is a web application that is still starting.
 func (u Units) MarkRun(service string, starting bool) {
-	_ = os.WriteFile(u.RunMark(service), map[bool][]byte{true: []byte("starting")}[starting], 0o600) // Only reports depend on it.
+	_ = os.WriteFile(u.RunMark(service), map[bool][]byte{true: []byte("starting")}[starting], 0o600) // The service runs without it.
 }
 
 // StartService is the service of a server's channel that calls AwaitStart.
