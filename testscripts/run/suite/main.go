@@ -18,6 +18,7 @@ import (
 	"maps"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"regexp"
 	"runtime"
@@ -47,6 +48,10 @@ func main() {
 	syscall.Umask(0o022) // Tests check the modes of files, and let other users read them.
 	os.Setenv("TMPDIR", tempDir(os.Stderr, cmp.Or(os.Getenv("GOTMPDIR"), os.TempDir())))
 	os.Unsetenv("GOTMPDIR") // Tests would prefer it to TMPDIR.
+
+	if signal.Ignored(syscall.SIGHUP) { // Under nohup(1), the tests would inherit this, and some of them send the signal.
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
+	}
 
 	var err error
 	if s.packages, err = packagesOf(*area); err != nil {
