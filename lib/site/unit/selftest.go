@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/wait"
 )
 
 // SelfTest takes the place of a domain in the unit of package selftest. That unit is not among Domains, and does not
@@ -34,9 +35,16 @@ func (u Units) Ping(ctx context.Context) error {
 	return u.request(ctx, []string{}, 5*time.Second)
 }
 
+// reloadGap is how long a request waits for the control socket. That is closed while the daemon reloads, although the
+// sites' sockets stay open and lose no request.
+const reloadGap = 1500 * time.Millisecond
+
 func (u Units) request(ctx context.Context, domains []string, limit time.Duration) error {
 	var answer string
-	switch err := ask(ctx, u.ControlSocket(), domains, &answer, limit); {
+	err := wait.Poll(ctx, reloadGap, 50*time.Millisecond, func() (bool, error) {
+		return ask(ctx, u.ControlSocket(), domains, &answer, limit) == nil, nil
+	})
+	switch {
 	case err != nil:
 		return errors.New("it is not running, or does not respond")
 	case answer != "":
