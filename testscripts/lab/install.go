@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"strings"
 )
 
 // installRPM installs iwx on a server of the release el. rpm does not know Debian's packages, so a script then answers
@@ -52,7 +51,7 @@ func (l *Lab) grow(ctx context.Context, line string) error {
 	if _, err := s.Do(ctx, nil, "sh", "-c", line); err != nil {
 		return fmt.Errorf("installing iwx: %w", err)
 	}
-	if l.system != el && !strings.Contains(l.run, "smoke") { // CI must not depend on a download
+	if l.system != el && l.run != "^smoke$" { // CI runs only that script, and must not depend on a download.
 		if err := s.addPackages(ctx, "mariadb-backup"); err != nil {
 			return err
 		}
