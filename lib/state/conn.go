@@ -114,10 +114,10 @@ func (s *Store) withConn(ctx context.Context, use func(*conn) error) error {
 // reader is withConn for reading. It waits while maxReaders others read.
 func (s *Store) reader(ctx context.Context, use func(*conn) error) error {
 	select {
-	case <-s.readers:
+	case s.readers <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	defer func() { s.readers <- struct{}{} }()
+	defer func() { <-s.readers }()
 	return s.withConn(ctx, use)
 }

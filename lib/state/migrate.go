@@ -84,9 +84,6 @@ func (s *Store) migrate(ctx context.Context) error {
 // without waiting, so that a copy of the file alone is nearly current. It does
 // nothing if nothing was committed since the last time.
 func (s *Store) Checkpoint(ctx context.Context) error {
-	if err := s.Check(); err != nil {
-		return err
-	}
 	c, err := s.connect(ctx)
 	if err != nil {
 		return s.explain(err)

@@ -70,15 +70,12 @@ func (r *replica) follow(rec *queue.Record) error {
 		r.fail(fmt.Errorf("change %d: %d of the %d records of its transaction are missing", rec.Seq, sealed.Records-len(parts), sealed.Records))
 		return nil
 	}
+	if sealed.State {
+		r.failed = nil // what was missing before it does not matter
+	}
 	if err := r.check(parts); err != nil {
-		if sealed.State {
-			r.failed = nil // what was missing before it does not matter
-		}
 		r.fail(fmt.Errorf("change %d: %w", rec.Seq, err))
 		return nil
-	}
-	if sealed.State {
-		r.failed = nil
 	}
 	return fault.Wrap(r.apply(parts), "change %d", rec.Seq)
 }

@@ -48,7 +48,7 @@ type Store struct {
 	names   names
 	files   files // opened under the names; zero until all are
 
-	readers chan struct{} // one for each that may read
+	readers chan struct{} // one for each that is reading
 	idle    idleConns
 	commits atomic.Int64 // of this process
 
@@ -138,9 +138,6 @@ func openOnce(ctx context.Context, paths host.Paths) (_ *Store, err error) {
 		return nil, fmt.Errorf("state: %w", err)
 	}
 	s := &Store{path: path, names: namesOf(path), pool: pool, readers: make(chan struct{}, maxReaders), growth: map[string]int{}}
-	for range maxReaders {
-		s.readers <- struct{}{}
-	}
 	defer func() {
 		if err != nil {
 			s.Close()
