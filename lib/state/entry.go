@@ -58,7 +58,7 @@ func (s *Store) Entries(ctx context.Context, f EntryFilter, each func(*queue.Rec
 // BaselineContaining returns the bodies of the baseline's entries that are short and contain text, oldest first. It
 // leaves out those that were cancelled.
 func (s *Store) BaselineContaining(ctx context.Context, text string) ([][]byte, error) {
-	return getAll(ctx, s, func(body *[]byte) []any { return []any{body} }, `SELECT body FROM log WHERE `+isBaseline+`
+	return getAll(ctx, s, column[[]byte], `SELECT body FROM log WHERE `+isBaseline+`
 		AND length(body) < 2048 AND instr(body, CAST(? AS BLOB)) AND seq NOT IN (SELECT seq FROM void WHERE node = '') ORDER BY seq`, text)
 }
 

@@ -85,10 +85,9 @@ func (s *Store) ChangeBalancing(ctx context.Context, fn func(lb.Setup) (lb.Setup
 			return err
 		}
 		// Replace all rows: there are only a few.
-		for _, table := range []string{"policy", "vip", "drain"} { // policies refer to virtual IPs
-			if err := t.exec(`DELETE FROM ` + table); err != nil {
-				return err
-			}
+		err = t.execAll([]string{`DELETE FROM policy`, `DELETE FROM vip`, `DELETE FROM drain`}) // policies refer to virtual IPs
+		if err != nil {
+			return err
 		}
 		err = t.exec(`INSERT INTO balancing (id, engine, external, stopped) VALUES (1, ?, ?, ?)
 			ON CONFLICT DO UPDATE SET engine = excluded.engine, external = excluded.external, stopped = excluded.stopped`,

@@ -125,9 +125,11 @@ func (s *Store) Targets(ctx context.Context, entry queue.OpID) ([]byte, error) {
 // PositionAt returns the position of record seq; the zero Position when it is
 // not in the log.
 func (s *Store) PositionAt(ctx context.Context, seq uint64) (queue.Position, error) {
-	return get(ctx, s, func(t *tx) (queue.Position, error) {
-		return t.position(`SELECT epoch, seq, hash FROM log WHERE seq = ?`, seq)
-	})
+	return get(ctx, s, func(t *tx) (queue.Position, error) { return t.positionAt(seq) })
+}
+
+func (t *tx) positionAt(seq uint64) (queue.Position, error) {
+	return t.position(`SELECT epoch, seq, hash FROM log WHERE seq = ?`, seq)
 }
 
 func (t *tx) position(query string, args ...any) (queue.Position, error) {

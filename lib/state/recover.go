@@ -168,7 +168,7 @@ func (r *recovery) lost(rec *queue.Record) bool {
 // check fails if the found records do not continue this log, or if entries were queued or nodes have joined
 // since the restore.
 func (r *recovery) check() error {
-	before, err := r.position(`SELECT epoch, seq, hash FROM log WHERE seq = ?`, r.first-1)
+	before, err := r.positionAt(r.first - 1)
 	if err != nil {
 		return err
 	}
@@ -339,7 +339,7 @@ func (r *recovery) forgetTails() error {
 		if last.Seq == 0 {
 			continue
 		}
-		here, err := r.position(`SELECT epoch, seq, hash FROM log WHERE seq = ?`, last.Seq)
+		here, err := r.positionAt(last.Seq)
 		if err != nil {
 			return err
 		}

@@ -27,17 +27,15 @@ func (s *Store) Forget(ctx context.Context, keep time.Duration, now time.Time) (
 	if err != nil || len(old) == 0 {
 		return 0, err
 	}
-	err = s.update(ctx, func(t *tx) error {
+	return put(ctx, s, func(t *tx) (int64, error) {
 		old, err := t.forgettable(keep, now)
 		for _, seq := range old {
 			if err == nil {
 				err = t.erase(seq)
 			}
 		}
-		n = int64(len(old))
-		return err
+		return int64(len(old)), err
 	})
-	return n, err
 }
 
 // forgettable returns the numbers of up to forgetAtOnce commands that are settled everywhere and older than

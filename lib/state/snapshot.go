@@ -81,10 +81,7 @@ func (s *Store) SetMailLost(ctx context.Context, at time.Time) error {
 
 // MailLost returns when the mailboxes were lost that are still missing, the zero time if none are.
 func (s *Store) MailLost(ctx context.Context) (at time.Time, err error) {
-	list, err := getAll(ctx, s, func(at *time.Time) []any { return []any{asTime(at)} }, `SELECT at FROM mail_lost`)
-	if len(list) > 0 {
-		at = list[0]
-	}
+	err = s.getRow(ctx, `SELECT coalesce(max(at), 0) FROM mail_lost`, asTime(&at))
 	return at, err
 }
 

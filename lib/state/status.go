@@ -51,19 +51,15 @@ func (s *Store) QueuedAt(ctx context.Context, seq uint64) (at time.Time, err err
 // EpochBegan returns the time at which the manager began the epoch in force, by
 // setup (zero), restore, recover or accept.
 func (s *Store) EpochBegan(ctx context.Context) (at time.Time, err error) {
-	err = s.view(ctx, func(t *tx) error {
-		return t.each(`SELECT body FROM log WHERE seq = (SELECT since FROM epoch ORDER BY epoch DESC LIMIT 1) AND kind = ? AND body IS NOT NULL`, []any{queue.KindEpoch}, func(r *sql.Rows) error {
-			var body []byte
-			if err := r.Scan(&body); err != nil {
-				return err
-			}
-			e, err := queue.DecodeEpoch(body)
-			if err == nil {
-				at = cluster.TimeFromMillis(e.At)
-			}
-			return err
-		})
-	})
+	body, err := first(getAll(ctx, s, column[[]byte], `SELECT body FROM log
+		WHERE seq = (SELECT since FROM epoch ORDER BY epoch DESC LIMIT 1) AND kind = ? AND body IS NOT NULL`, queue.KindEpoch))
+	if err != nil || body == nil {
+		return at, err
+	}
+	e, err := queue.DecodeEpoch(*body)
+	if err == nil {
+		at = cluster.TimeFromMillis(e.At)
+	}
 	return at, err
 }
 

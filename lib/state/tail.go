@@ -95,25 +95,22 @@ func (j *Journal) Before(ctx context.Context, first uint64) (id int64, err error
 // Drop implements replay.Journal: it removes the last records, from number first on. While one of them runs, it does
 // nothing, and returns nil.
 func (j *Journal) Drop(ctx context.Context, first uint64) (*replay.Saved, error) {
-	var saved *replay.Saved
-	err := j.store.update(ctx, func(t *tx) error {
+	return put(ctx, j.store, func(t *tx) (*replay.Saved, error) {
 		var busy bool
 		err := t.row(`SELECT EXISTS (SELECT 1 FROM attempt WHERE seq >= ? AND ended IS NULL)`, []any{first}, []any{&busy})
 		if err != nil || busy {
-			return err
+			return nil, err
 		}
 		err = t.execAll([]string{
 			`DELETE FROM log WHERE seq >= ?1`, `DELETE FROM void WHERE record >= ?1`,
 			`UPDATE journal SET done = min(done, ?1 - 1), retry_at = 0`,
 		}, first)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if err := t.giveUpAttempts(first, ""); err != nil {
-			return err
+			return nil, err
 		}
-		saved, err = t.load(j.node)
-		return err
+		return t.load(j.node)
 	})
-	return saved, err
 }
