@@ -152,13 +152,7 @@ func (s *Server) LockOut(ctx context.Context, of *site.Database, c *Content) err
 	for _, host := range c.accounts[of.Name] {
 		statements = append(statements, "ALTER USER "+accountName(of.Name, host)+" IDENTIFIED BY '"+s.Password(of)+"'")
 	}
-	ids, err := s.query(ctx, append(statements, "SELECT id FROM information_schema.processlist WHERE user = "+quoteText(of.Name))...)
-	for _, id := range ids {
-		if err := s.killConnection(ctx, id); err != nil {
-			return err
-		}
-	}
-	return err
+	return s.killConnections(ctx, append(statements, "SELECT id FROM information_schema.processlist WHERE user = "+quoteText(of.Name))...)
 }
 
 // Drop removes the database of a site, its user, and everything that restores have created beside it. Repeating it
@@ -168,7 +162,7 @@ func (s *Server) Drop(ctx context.Context, of *site.Database, c *Content) error 
 	for name := range c.collations {
 		base := strings.TrimPrefix(strings.TrimPrefix(name, busyPrefix), stagingPrefix)
 		if base == of.Name || base == stem(of.Name) || name == busyName(of.Name) || c.originalOf(base) == stem(of.Name) {
-			statements = append(statements, "DROP DATABASE IF EXISTS "+quoteName(name))
+			statements = append(statements, dropDatabase(name))
 		}
 	}
 	loaders := loaderPrefix(of.Name)

@@ -43,8 +43,15 @@ func (s *Server) Kill(ctx context.Context, q Query, force bool) (killed bool, er
 	return err == nil, err
 }
 
-func (s *Server) killConnection(ctx context.Context, id string) error {
-	return s.kill(ctx, "SET @id = "+id, true)
+// killConnections runs statements that select the IDs of connections, and closes those connections.
+func (s *Server) killConnections(ctx context.Context, statements ...string) error {
+	ids, err := s.query(ctx, statements...)
+	for _, id := range ids {
+		if err := s.kill(ctx, "SET @id = "+id, true); err != nil {
+			return err
+		}
+	}
+	return err
 }
 
 // kill ends the statement of a connection, or with force the connection, either of which may have ended by itself.

@@ -82,12 +82,7 @@ func (s *Server) Pause(ctx context.Context, owned []*site.Database, users, datab
 			eventErr = cmp.Or(eventErr, s.alterOwnEvent(ctx, e[0], e[1], owned))
 		}
 	}
-	ids, err := s.query(ctx, append(statements, "SET collation_connection = DEFAULT", "SELECT id FROM information_schema.processlist WHERE user IN ("+lists.Join(append([]string{"-"}, users...), ", ", quoteText)+")")...)
-	for _, id := range ids {
-		if err := s.killConnection(ctx, id); err != nil {
-			return err
-		}
-	}
+	err = s.killConnections(ctx, append(statements, "SET collation_connection = DEFAULT", "SELECT id FROM information_schema.processlist WHERE user IN ("+lists.Join(append([]string{"-"}, users...), ", ", quoteText)+")")...)
 	if err := cmp.Or(err, eventErr); err != nil {
 		return err
 	}
