@@ -196,7 +196,8 @@ func (b *Sandbox) applyLog(ctx context.Context, loader session, log io.Reader) e
 		loader.database = ""
 	}
 	var times timeline
-	return times.explain(loader.run(ctx, func(to io.Writer) error { return b.decodeLog(ctx, log, name, io.MultiWriter(&times, to)) }))
+	lines := &lineWriter{use: times.readLine}
+	return times.explain(loader.run(ctx, func(to io.Writer) error { return b.decodeLog(ctx, log, name, io.MultiWriter(lines, to)) }))
 }
 
 // decodeLog writes the SQL that applies a binary log to one database.
@@ -211,9 +212,8 @@ func (b *Sandbox) decodeLog(ctx context.Context, log io.Reader, name string, to 
 
 // A timeline reads the output of decodeLog, to tell the time of the transaction in which a client has failed.
 type timeline struct {
-	line   int    // the number of complete lines
-	head   []byte // the beginning of the next one
-	starts []int  // the first line of each second
+	line   int   // the number of complete lines
+	starts []int // the first line of each second
 	times  []string
 }
 
@@ -222,19 +222,14 @@ var (
 	atLine      = input.Pattern(` at line (\d+)`)
 )
 
-// Write implements io.Writer.
-func (t *timeline) Write(data []byte) (int, error) {
+// readLine counts a line, and notes it if it begins the first transaction of a second.
+func (t *timeline) readLine(line string) {
 	const enough = 120
-	for part := range bytes.Lines(data) {
-		if t.head = append(t.head, part[:min(len(part), enough-len(t.head))]...); part[len(part)-1] != '\n' {
-			break
-		}
-		if m := gtidComment().FindSubmatch(t.head); m != nil && (t.times == nil || t.times[len(t.times)-1] != string(m[1])) {
-			t.starts, t.times = append(t.starts, t.line), append(t.times, string(m[1]))
-		}
-		t.line, t.head = t.line+1, t.head[:0]
+	m := gtidComment().FindStringSubmatch(line[:min(len(line), enough)])
+	if m != nil && (t.times == nil || t.times[len(t.times)-1] != m[1]) {
+		t.starts, t.times = append(t.starts, t.line), append(t.times, m[1])
 	}
-	return len(data), nil
+	t.line++
 }
 
 // explain adds the time and the cause to the error of a statement.
