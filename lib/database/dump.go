@@ -196,7 +196,7 @@ func unreadable(err error) bool {
 func (s *Server) findUnreadable(ctx context.Context, name string, tables []string) (broken []string, cause, err error) {
 	for _, table := range tables {
 		var e *sqlError
-		if err := s.runDumper(ctx, io.Discard, s.patience, name, "--skip-routines", "--skip-events", "--", name, table); errors.As(err, &e) && e.number == "1412" { // It is only busy.
+		if err := s.runDumper(ctx, io.Discard, s.patience, name, "--skip-routines", "--skip-events", "--", name, table); errorNumber(err) == "1412" { // It is only busy.
 			continue
 		} else if unreadable(err) && errors.As(err, &e) {
 			broken, cause = append(broken, table), cmp.Or(cause, error(e))

@@ -34,7 +34,7 @@ func (s *Server) alterEvents(ctx context.Context, which, action string) error {
 	statements := []string{unlogged + ", sql_mode = ''"}
 	for _, row := range rows {
 		f := columns(row)
-		statements = append(statements, fmt.Sprintf("ALTER DEFINER = %s@%s EVENT %s.%s %s", quoteText(f[2]), quoteText(f[3]), quoteName(f[0]), quoteName(f[1]), action),
+		statements = append(statements, fmt.Sprintf("ALTER DEFINER = %s EVENT %s.%s %s", accountName(f[2], f[3]), quoteName(f[0]), quoteName(f[1]), action),
 			fmt.Sprintf("UPDATE mysql.event SET originator = 0, definer = %s, character_set_client = %q, collation_connection = %q, db_collation = %q, modified = %q WHERE db = %s AND name = %s",
 				quoteText(f[4]), f[5], f[6], f[7], f[8], quoteText(f[0]), quoteText(f[1])))
 	}

@@ -3,8 +3,6 @@ package database
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -37,8 +35,7 @@ func (r *Replica) markFormer(ctx context.Context) error {
 // written to it since, and it has no others.
 func (r *Replica) isOutdatedCopy(ctx context.Context, own variables, names []string) bool {
 	var former formerReplica
-	text, _ := os.ReadFile(filepath.Join(own["datadir"], formerFile))
-	if json.Unmarshal(text, &former) != nil || former.Cluster != r.cluster ||
+	if atomicfile.ReadJSON(filepath.Join(own["datadir"], formerFile), &former) != nil || former.Cluster != r.cluster ||
 		slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(former.Databases, name) }) {
 		return false
 	}

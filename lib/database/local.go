@@ -56,7 +56,7 @@ func (s *Server) settings(ctx context.Context) (variables, error) {
 		name, value, _ := strings.Cut(row, "\t")
 		vars[name] = value
 	}
-	if err == nil && !strings.Contains(vars["version"], "MariaDB") {
+	if err == nil && isMySQL(vars["version"]) {
 		err = fault.Hint(fault.New(fault.Failed, "the database server on %s is not MariaDB, but %s", s.Name, vars["version"]), "the standby only has the hourly dumps; see iwx-database(7)")
 	}
 	return vars, err

@@ -31,7 +31,7 @@ func CheckWrites(ctx context.Context, here *local.Server) error {
 // afterWrites runs a statement that waits up to limit for all running writes and table locks.
 func (s *Server) afterWrites(ctx context.Context, limit time.Duration, statement string) error {
 	err := s.execLocally(ctx, fmt.Sprint("SET lock_wait_timeout = ", int(limit.Seconds())), statement)
-	if e, is := errors.AsType[*sqlError](err); !is || e.number != "1205" {
+	if errorNumber(err) != "1205" {
 		return err
 	}
 	// The text of a statement is left out, since it can have a password or a site's data.

@@ -208,7 +208,7 @@ func (p *Restore) loadLive(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := staging.drop(ctx, without(staged, func(o object) bool { return o.kind != triggerKind })); err != nil { // they prevent RENAME
+	if err := staging.drop(ctx, lists.Filter(staged, func(o object) bool { return o.kind == triggerKind })); err != nil { // they prevent RENAME
 		return err
 	}
 
@@ -229,11 +229,6 @@ func (p *Restore) loadLive(ctx context.Context) error {
 	return p.replace(ctx, owner, namesOf(staged, tableKind))
 }
 
-// without returns the objects for which unwanted is false.
-func without(list []object, unwanted func(object) bool) []object {
-	return slices.DeleteFunc(slices.Clone(list), unwanted)
-}
-
 // replace keeps the present state of the site's database, and puts the staged tables and the dump's programs there.
 func (p *Restore) replace(ctx context.Context, owner *session, staged []string) error {
 	s, live := p.server, p.of.Name
@@ -246,8 +241,8 @@ func (p *Restore) replace(ctx context.Context, owner *session, staged []string) 
 		return fault.Errorf("cannot back up the current data, so database %s is unchanged: %w", live, err)
 	}
 	if only := p.dump.only; only != nil {
-		old = without(old, func(o object) bool {
-			return !slices.Contains(only, o.table) && (o.kind != viewKind || !slices.Contains(only, o.name))
+		old = lists.Filter(old, func(o object) bool {
+			return slices.Contains(only, o.table) || o.kind == viewKind && slices.Contains(only, o.name)
 		})
 	}
 	movable, err := p.movable(ctx)

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -127,9 +128,7 @@ func (b *Sandbox) ready() (bool, error) {
 		b.daemon = nil
 		return false, errors.New("mariadbd has exited")
 	}
-	_, err := os.Stat(filepath.Join(b.dir, "pid"))
-	_, socketErr := os.Stat(b.server.socket)
-	return err == nil && socketErr == nil, nil
+	return atomicfile.Exists(filepath.Join(b.dir, "pid")) && atomicfile.Exists(b.server.socket), nil
 }
 
 // Load loads a dump of the database name as a restore would, and drops it again. The error says why it does not load.

@@ -45,7 +45,7 @@ func (s *Server) checkWritable(ctx context.Context) error {
 		if _, err = s.query(ctx, hurry, "DELETE FROM mysql.time_zone WHERE 0"); errors.As(err, &e) && e.denied() {
 			return nil
 		}
-	} else if err = s.execLocally(ctx, hurry, write); errors.As(err, &e) && e.number == "1146" { // no such table
+	} else if err = s.execLocally(ctx, hurry, write); errorNumber(err) == "1146" { // no such table
 		err = s.execLocally(ctx, hurry, "CREATE TABLE IF NOT EXISTS mysql.iwx_probe (id INT PRIMARY KEY, value DOUBLE) ENGINE = InnoDB", write)
 	}
 	return err

@@ -134,7 +134,7 @@ func (s *Saved) skip(root, line string) bool {
 // Prepare makes the repository ready for snapshots, unless an earlier call has. With create, it creates a missing
 // repository. Otherwise that is an error, since its disk may just not be mounted.
 func (r *Repository) Prepare(ctx context.Context, create bool) error {
-	if _, err := os.Stat(r.hintFile()); err == nil && !create {
+	if atomicfile.Exists(r.hintFile()) && !create {
 		return nil
 	}
 	err := r.AddRecoveryKey(ctx)
