@@ -96,7 +96,8 @@ const ByHand = "power the manager off, then on the standby: iwx-standby promote 
 // Decide returns the next memory, and what to do. It repeats Promote only after retryAfter.
 func Decide(m Memory, f Facts) (Memory, Decision) {
 	// An announcement counts as a sign of life: a manager that has rebooted withdraws it before its API answers.
-	alive := f.Answers || f.Away > 0 || f.Witness != nil && (f.Witness.Answers || f.Witness.Away > 0)
+	announced := f.Away > 0 || f.Witness != nil && f.Witness.Away > 0
+	alive := announced || f.Answers || f.Witness != nil && f.Witness.Answers
 	if alive || !f.Members.Quorum || f.Members.Manager || f.Now-m.Looked > blind {
 		m.Gone = 0
 	}
@@ -108,13 +109,19 @@ func Decide(m Memory, f Facts) (Memory, Decision) {
 	}
 	var d Decision
 	switch {
-	case !f.Answers:
-		d = whileSilent(m, f)
-	case f.Health.Fault != "":
-		d = whileBroken(m, f)
-	default:
+	case f.Answers && f.Health.Fault == "":
 		m.Tried = 0
 		return m, readiness(f)
+	case m.started(f):
+		d = decision(Running, "", "a failover has been started")
+	case f.Paused:
+		d = readiness(f)
+	case announced:
+		d = decision(Waiting, "", "the manager has announced a shutdown")
+	case f.Answers:
+		d = whileBroken(f)
+	default:
+		d = whileSilent(m, f)
 	}
 	if f.Trying || d.State == Promote {
 		m.Tried = f.Now
@@ -154,12 +161,6 @@ func readiness(f Facts) Decision {
 // whileSilent decides while the manager does not answer the standby.
 func whileSilent(m Memory, f Facts) Decision {
 	switch {
-	case m.started(f):
-		return decision(Running, "", "a failover has been started")
-	case f.Paused:
-		return decision(Paused, "", "an administrator has paused it")
-	case f.Away > 0 || f.Witness != nil && f.Witness.Away > 0:
-		return decision(Waiting, "", "the manager has announced a shutdown")
 	case f.Witness != nil && f.Witness.Answers:
 		return decision(Waiting, "", "the manager still answers the witness")
 	case !f.Members.Quorum:

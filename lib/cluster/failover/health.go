@@ -144,19 +144,13 @@ func (m *History) note(v Vitals, broken bool, now time.Duration) {
 }
 
 // whileBroken decides while the manager answers, and reports a fault.
-func whileBroken(m Memory, f Facts) Decision {
+func whileBroken(f Facts) Decision {
 	h, ready := f.Health, readiness(f)
 	obstacle := cmp.Or(h.Veto, f.Unfit)
 	if obstacle.Reason == "" && ready.State != Ready {
 		obstacle = ready.Problem
 	}
 	switch {
-	case m.started(f):
-		return decision(Running, "", "a failover has been started")
-	case f.Paused:
-		return ready
-	case f.Away > 0 || f.Witness != nil && f.Witness.Away > 0:
-		return decision(Waiting, "", "the manager has announced a shutdown")
 	case h.Lasting && obstacle.Reason != "":
 		return decision(Refused, obstacle.Hint, "%s, but %s", h.Fault, obstacle.Reason)
 	case !h.Due():
