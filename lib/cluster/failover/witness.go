@@ -67,18 +67,16 @@ type Observer struct {
 	Begun  func() bool            // reports whether a failover has begun
 	Record func(begun bool) error // stores that on the witness's disk
 
-	mu                  sync.Mutex
-	before              Observed // by the previous daemon
-	answers             bool
-	probed, heard, away time.Duration // by Clock
-	outage              Outage
-	health              Health
-	told                time.Duration
+	mu      sync.Mutex
+	before  Observed // by the previous daemon
+	seen    Observed // by this one
+	answers bool
 }
 
 // NewObserver returns an observer that continues where the previous daemon has stopped.
 func NewObserver(clock func() time.Duration, before Observed) *Observer {
-	return &Observer{Clock: clock, before: before, away: before.Away, outage: before.Outage, health: before.Health, told: before.Told}
+	seen := Observed{Away: before.Away, Outage: before.Outage, Health: before.Health, Told: before.Told}
+	return &Observer{Clock: clock, before: before, seen: seen}
 }
 
 // Note records the result of a probe.
@@ -86,16 +84,16 @@ func (o *Observer) Note(answers bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	now := o.Clock()
-	if o.heard == 0 { // the first probe
-		o.heard = now
+	if o.seen.Heard == 0 { // the first probe
+		o.seen.Heard = now
 		// Starting the silence over would look as if the manager had outlived its contact with the standby. But it may
 		// really have, if it was answering before a long gap.
 		if b := o.before; b.Heard != 0 && b.Probed <= now && (b.Heard < b.Probed || now-b.Probed <= outOfTouch) {
-			o.heard = b.Heard
+			o.seen.Heard = b.Heard
 		}
 	}
-	if o.probed, o.answers = now, answers; answers {
-		o.heard = now
+	if o.seen.Probed, o.answers = now, answers; answers {
+		o.seen.Heard = now
 	}
 }
 
@@ -103,15 +101,11 @@ func (o *Observer) Note(answers bool) {
 func (o *Observer) Observed() Observed {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return Observed{Probed: o.probed, Heard: o.heard, Away: o.away, Outage: o.outage, Health: o.health, Told: o.told}
+	return o.seen
 }
 
 // Probed reports whether there has been a probe.
-func (o *Observer) Probed() bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.heard != 0
-}
+func (o *Observer) Probed() bool { return o.Observed().Heard != 0 }
 
 // Testify follows a request, and returns the view.
 func (o *Observer) Testify(r Request) Testimony {
@@ -120,12 +114,12 @@ func (o *Observer) Testify(r Request) Testimony {
 	now := o.Clock()
 	switch r {
 	case Leave:
-		o.away = now + Shutdown
+		o.seen.Away = now + Shutdown
 	case Boot:
 		if o.Begun() {
 			return Testimony{Away: denied}
 		}
-		o.away = max(o.away, now+blind) // no failover may begin while it starts to serve
+		o.seen.Away = max(o.seen.Away, now+blind) // no failover may begin while it starts to serve
 	case Begin, Abandon:
 		if o.Record(r == Begin) != nil {
 			return Testimony{Away: denied}
@@ -135,14 +129,14 @@ func (o *Observer) Testify(r Request) Testimony {
 			return Testimony{Away: denied}
 		}
 	case Back:
-		o.away = 0
+		o.seen.Away = 0
 	case DatabaseDown, DatabaseUp:
-		o.outage.note(r == DatabaseDown, now)
+		o.seen.Outage.note(r == DatabaseDown, now)
 	}
-	if o.heard == 0 {
+	if o.seen.Heard == 0 {
 		return Testimony{Answers: true}
 	}
-	return Testimony{o.answers, now - o.heard, max(0, o.away-now)}
+	return Testimony{o.answers, now - o.seen.Heard, max(0, o.seen.Away-now)}
 }
 
 // Serve answers the other servers of the ring on l until ctx ends.
@@ -231,7 +225,7 @@ func (o *Observer) answer(conn net.Conn, ring Ring) error {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.health, o.told = health, o.Clock()
+	o.seen.Health, o.seen.Told = health, o.Clock()
 	return nil
 }
 
