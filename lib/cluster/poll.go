@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"iwx/lib/queue"
+	"iwx/lib/sys/wait"
 )
 
 // presence is the state of a node's connection, kept in memory.
@@ -101,20 +102,15 @@ func (m *Manager) checkRequest(ctx context.Context, id, instance string, remote 
 	active := p.active
 	p.mu.Unlock()
 
-	timer := time.NewTimer(cloneWait)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	case <-timer.C:
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.take(instance, remote, m.Now())
-		return p, nil
-	case <-active:
+	alive, err := wait.For(ctx, active, cloneWait)
+	if err != nil {
+		return nil, err
 	}
 	p.mu.Lock()
-	replaced := p.instance == instance // by an earlier request of the sender, whose time was over first
+	if !alive {
+		p.take(instance, remote, m.Now())
+	}
+	replaced := p.instance == instance // just now, or by an earlier request of the sender, whose time was over first
 	p.mu.Unlock()
 	if replaced {
 		return p, nil
