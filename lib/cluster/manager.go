@@ -217,7 +217,7 @@ func (m *Manager) Report(ctx context.Context, id string, remote netip.Addr, r *R
 			return err
 		}
 	}
-	if m.view.Load().rolling {
+	if m.Rolling() {
 		return m.Refresh(ctx) // it may be the next node's turn
 	}
 	return nil

@@ -306,4 +306,4 @@ func (m *Manager) assignTurns(ctx context.Context, rolls []Roll) (map[string]uin
 }
 
 // Rolling reports whether there is a rolling entry.
-func (m *Manager) Rolling() bool { return m.view.Load().rolling }
+func (m *Manager) Rolling() bool { return m.view.Load().waitAt != nil }

@@ -32,8 +32,7 @@ type view struct {
 	nodes     map[string]Registration
 	profile   map[string]*converge.Revision // of the nodes that have one
 	drained   map[string]bool               // servers without new connections, by id
-	rolling   bool                          // there is a rolling entry
-	waitAt    map[string]uint64             // the entry before which a node has to wait, by node
+	waitAt    map[string]uint64             // the entry before which a node has to wait, by node; nil without a rolling entry
 	withdrawn map[queue.Position]bool       // records of epochs that recover has taken back
 	changed   chan struct{}                 // closed when there is a newer view
 }
@@ -101,7 +100,6 @@ func (m *Manager) loadView(ctx context.Context) error {
 	if next.waitAt, err = m.assignTurns(ctx, rolls); err != nil {
 		return err
 	}
-	next.rolling = next.waitAt != nil
 	m.view.Store(next)
 	close(old.changed)
 
