@@ -17,6 +17,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/wait"
 )
@@ -213,10 +214,11 @@ func (a *admission) decide(ctx context.Context, token *Token, nodes []Node, head
 		}
 		return nil, Refuse(RefusedToken, fmt.Sprintf(hintNewToken, token.Name), "token %s has already been used, and the node that joined with it no longer exists", token.ID)
 	}
-	if a.answer.Checks, err = a.compare(token, nodes); err != nil {
+	others := lists.Filter(nodes, func(n Node) bool { return n.Membership.InCluster() && n.ID != token.Rejoin })
+	if a.answer.Checks, err = a.compare(token, others); err != nil {
 		return nil, err
 	}
-	if err := a.checkUnique(token, nodes); err != nil {
+	if err := a.checkUnique(token, others); err != nil {
 		return nil, err
 	}
 	// The shares will be exported to a.remote, which comes from the untrusted iwx-api. So the signed request
@@ -231,13 +233,8 @@ func (a *admission) decide(ctx context.Context, token *Token, nodes []Node, head
 
 // compare compares the server with the manager and the other members. It fails if a check does, unless the operator
 // ignores that check.
-func (a *admission) compare(token *Token, nodes []Node) ([]prereq.Check, error) {
-	var members []join.Member
-	for _, n := range nodes {
-		if n.Membership.InCluster() && n.ID != token.Rejoin {
-			members = append(members, join.Member{Name: n.Name, MachineID: n.MachineID})
-		}
-	}
+func (a *admission) compare(token *Token, others []Node) ([]prereq.Check, error) {
+	members := lists.Map(others, func(n Node) join.Member { return join.Member{Name: n.Name, MachineID: n.MachineID} })
 	manager := join.ManagerInfo{Facts: a.facts, QuorumIP: a.manager.CurrentIdentity().Manager.Addr(), Version: a.manager.Version, Features: a.features}
 	candidate := join.Candidate{Name: token.Name, Facts: a.req.Facts, Version: a.req.Version, Source: a.remote, Skew: a.skew, Installs: a.req.Installs}
 	checks := join.Compare(manager, candidate, members)
@@ -292,11 +289,8 @@ func (a *admission) place(ctx context.Context, token *Token, nodes []Node, head 
 
 // checkUnique refuses a second member with the same name or on the same machine. The checks report
 // that too, but an operator can ignore them.
-func (a *admission) checkUnique(token *Token, nodes []Node) error {
-	for _, n := range nodes {
-		if !n.Membership.InCluster() || n.ID == token.Rejoin {
-			continue
-		}
+func (a *admission) checkUnique(token *Token, others []Node) error {
+	for _, n := range others {
 		rejoin := fmt.Sprintf(hintNewToken+" --rejoin", n.Name)
 		sameMachine := n.MachineID == a.req.Facts.MachineID
 		if !sameMachine && n.Name != token.Name {

@@ -26,14 +26,11 @@ func (m *Manager) sweepFetched(ctx context.Context) error {
 	m.savingFetched.Lock()
 	defer m.savingFetched.Unlock()
 	fetched := map[string]uint64{}
-	for id, n := range m.view.Load().nodes {
-		if !n.Membership.InCluster() {
-			continue
-		}
-		p := m.presence(id)
+	for _, n := range m.Members() {
+		p := m.presence(n.ID)
 		p.mu.Lock()
 		if p.position > p.known { // as while a report with a lot of output is in transfer
-			fetched[id] = p.position
+			fetched[n.ID] = p.position
 		}
 		p.mu.Unlock()
 	}
@@ -54,18 +51,15 @@ func (m *Manager) sweepSilent(ctx context.Context) error {
 	now := m.Now()
 	silent, lastSeen := map[string]time.Time{}, map[string]time.Time{}
 	var failed error
-	for id, n := range m.view.Load().nodes {
-		if !n.Membership.InCluster() {
-			continue
-		}
-		p := m.presence(id)
+	for _, n := range m.Members() {
+		p := m.presence(n.ID)
 		// A silent node whose large body makes progress is reachable again. All other requests save that
 		// themselves.
 		p.mu.Lock()
 		at, from, back := p.seen, p.remote, p.silent && now.Sub(p.lastProgress) < silentAfter
 		p.mu.Unlock()
 		if back {
-			if err := m.Store.SaveContact(ctx, id, at, from); err != nil {
+			if err := m.Store.SaveContact(ctx, n.ID, at, from); err != nil {
 				failed = err
 				continue
 			}
@@ -86,7 +80,7 @@ func (m *Manager) sweepSilent(ctx context.Context) error {
 		p.mu.Unlock()
 		if gone {
 			m.Log.Warn("a node is unreachable", "node", n.Name, "since", since)
-			silent[id], lastSeen[id] = since, last
+			silent[n.ID], lastSeen[n.ID] = since, last
 		}
 	}
 	if len(silent) == 0 {
