@@ -147,8 +147,8 @@ func (f *Fetcher) begin(ctx context.Context) error {
 	if err := f.Replayer.WaitLoaded(ctx); err != nil {
 		return err
 	}
-	f.position, f.orders, f.epoch = f.Replayer.position, f.Replayer.orders, f.Replayer.epoch
-	f.handled, f.lastAnswer = f.orders, f.Replayer.answeredAt
+	f.position, f.orders, f.epoch = f.Replayer.position, f.Replayer.loaded.Orders, f.Replayer.loaded.Epoch
+	f.handled, f.lastAnswer = f.orders, f.Replayer.loaded.AnsweredAt
 	if f.Epoch != nil {
 		f.Epoch(f.epoch)
 	}

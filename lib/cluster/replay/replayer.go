@@ -54,11 +54,9 @@ type Replayer struct {
 
 	state       State
 	position    queue.Position // of the last received record
-	orders      cluster.Orders // as the journal had them at the start
-	answeredAt  time.Time      // of the manager's last answer, as the journal had it at the start
+	loaded      Saved          // what the journal had at the start
 	absence     *absence
 	caughtUp    *cluster.CaughtUp
-	epoch       uint64 // the highest of a manager, as the journal had it at the start
 	blocked     *cluster.Blocked
 	open        *Open          // the running attempt
 	hung        *attempt.Hung  // its processes that cannot be killed; nil: none
@@ -252,8 +250,7 @@ func (r *Replayer) load(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.state, r.position, r.orders, r.epoch = saved.State, saved.Position, saved.Orders, saved.Epoch
-	r.answeredAt = saved.AnsweredAt
+	r.loaded, r.state, r.position = *saved, saved.State, saved.Position
 	r.blocked, r.open = saved.Blocked, saved.Open
 	r.reported.Store(saved.Reported)
 	now := r.Now()
