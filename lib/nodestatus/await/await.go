@@ -91,12 +91,11 @@ func (f Flags) wait(p *waiter) error {
 		}
 		break
 	}
+	p.progress.Clear()
 	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
-		p.progress.Clear()
 		p.server.Notef("the nodes continue in the background; to keep waiting: iwx-queue wait %d", seq)
 		return err
 	}
-	p.progress.Clear()
 	return cmp.Or(err, p.mention(ctx))
 }
 
@@ -152,9 +151,7 @@ func (p *waiter) check(ctx context.Context) (done bool, err error) {
 	if err := p.readLeft(p.server.Store.Positions(ctx)); err != nil || len(p.left) == 0 {
 		return err == nil, err
 	}
-	stands := func(n cluster.Node) bool {
-		return n.Status.State != cluster.StateCurrent && n.Status.State != cluster.StateReplaying
-	}
+	stands := func(n cluster.Node) bool { return !n.Status.Quiet() }
 	if !p.onlyReachable && !p.progress.Shown() && !slices.ContainsFunc(p.left, stands) {
 		return false, nil
 	}
