@@ -1,7 +1,6 @@
 package mailserver
 
 import (
-	"bytes"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -85,7 +84,7 @@ func (s *server) writeCertificates(d *mail.Directory) (changed bool, err error) 
 	}
 	for name, text := range d.Certificates {
 		path, text := s.Certificate(name), keyFirst(text)
-		if is, err := os.ReadFile(path); err == nil && bytes.Equal(is, text) {
+		if hasContent(path, string(text)) {
 			continue
 		}
 		changed = true

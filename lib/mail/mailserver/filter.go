@@ -104,8 +104,7 @@ func (s *server) filterFiles() map[string]string {
 			if name == bayesFile && s.hasOwnBayes() {
 				continue
 			}
-			path := s.local(name)
-			if is, err := os.ReadFile(path); err != nil || string(is) != text {
+			if path := s.local(name); !hasContent(path, text) {
 				files[path] = text
 			}
 		}
@@ -188,10 +187,9 @@ func (s *server) writeKeys(ctx context.Context, keys map[string]string) error {
 		}
 	}
 	for domain, key := range keys {
-		if is, err := os.ReadFile(s.Key(domain)); err == nil && string(is) == key {
-			continue
+		if !hasContent(s.Key(domain), key) {
+			err = errors.Join(err, atomicfile.WriteAs(s.Key(domain), []byte(key), 0o640, 0, int(group)))
 		}
-		err = errors.Join(err, atomicfile.WriteAs(s.Key(domain), []byte(key), 0o640, 0, int(group)))
 	}
 	return err
 }

@@ -107,7 +107,7 @@ func clients(addresses []netip.Addr) string {
 
 // writeScript writes a Sieve script, and compiles it: the accounts cannot.
 func (s *server) writeScript(ctx context.Context, path, text string) error {
-	if is, _ := atomicfile.ReadText(path); is == text {
+	if hasContent(path, text) {
 		return nil
 	}
 	if err := atomicfile.Write(path, []byte(text), 0o644); err != nil {

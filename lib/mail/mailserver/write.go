@@ -110,7 +110,7 @@ func (s *server) makeMailboxes(ctx context.Context) error {
 // under another name: a process that has the former one open goes on reading that.
 func (s *server) writeTable(ctx context.Context, name, text string) error {
 	path := s.Table(name)
-	if is, err := os.ReadFile(path); err == nil && string(is) == text {
+	if hasContent(path, text) {
 		return nil
 	}
 	next, mode, group := path+".new", os.FileMode(0o600), uint32(0)
@@ -207,9 +207,15 @@ func setting(text, name string) string {
 	return value
 }
 
+// hasContent reports whether a file exists and has exactly this content.
+func hasContent(path, text string) bool {
+	is, err := os.ReadFile(path)
+	return err == nil && string(is) == text
+}
+
 // writeIfChanged writes a file unless it already has this content.
 func writeIfChanged(path, text string, mode fs.FileMode) error {
-	if is, err := os.ReadFile(path); err == nil && string(is) == text {
+	if hasContent(path, text) {
 		return nil
 	}
 	return atomicfile.Write(path, []byte(text), mode)
