@@ -160,11 +160,8 @@ func (b *addressBook) addLists(line func(...any)) {
 		}
 	}
 	for i := 0; used && i < len(b.Addresses); i++ {
-		a, inside := &b.Addresses[i], []string(nil)
-		if !a.Suspended {
-			inside, _ = b.split(a.Targets())
-		}
-		if b.receives[mail.Domain(a.Name)] {
+		if a := &b.Addresses[i]; b.receives[mail.Domain(a.Name)] {
+			inside, _ := b.targets(a)
 			line("targets", a.Name, strings.Join(inside, " "))
 		}
 	}

@@ -98,6 +98,14 @@ func (b *addressBook) split(list []string) (inside, outside []string) {
 	return inside, outside
 }
 
+// targets splits the targets of an alias, or the forwards of an account. A suspended account forwards nothing.
+func (b *addressBook) targets(a *mail.Address) (inside, outside []string) {
+	if a.Suspended {
+		return nil, nil
+	}
+	return b.split(a.Targets())
+}
+
 // enclosing returns the closest mail domain that is name or contains it, or else name.
 func (b *addressBook) enclosing(name string) string {
 	isMailDomain := func(domain string) bool { _, found := b.receives[domain]; return found }
@@ -169,10 +177,7 @@ func (t tables) addAddresses(b *addressBook, srs bool) {
 		if !b.receives[domain] {
 			continue
 		}
-		var inside, outside []string
-		if !a.Suspended {
-			inside, outside = b.split(a.Targets())
-		}
+		inside, outside := b.targets(a)
 		// Dovecot is not asked whether these have room. Forwards continue while the copy for a full mailbox waits.
 		if (a.Quota == 0 || a.Discard || len(inside)+len(outside) > 0) && !strings.HasPrefix(a.Name, "@") {
 			t.add("unlimited", a.Name, "OK")
