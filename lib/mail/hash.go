@@ -1,6 +1,7 @@
 package mail
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/hex"
 	"regexp"
@@ -78,7 +79,7 @@ func ParseHash(text string) (string, error) {
 			return "{" + f.scheme + "}" + hash, nil
 		}
 		if expected == "" && (label != "" || strings.HasPrefix(hash, f.prefix)) {
-			expected = f.scheme
+			expected = cmp.Or(label, f.scheme)
 		}
 	}
 	if size, salted := digestSize(label); size > 0 {
@@ -89,9 +90,6 @@ func ParseHash(text string) (string, error) {
 	}
 	if expected == "" {
 		return "", fault.Hint(fault.New(fault.Usage, "this is not a password hash"), "a hash begins with its scheme, such as {SHA512-CRYPT}, {SSHA256}, $6$ or $2y$")
-	}
-	if label != "" {
-		expected = label
 	}
 	return "", fault.Hint(fault.New(fault.Usage, "the %s hash is truncated or damaged", expected), "export it again; in a shell, put it in single quotes")
 }
