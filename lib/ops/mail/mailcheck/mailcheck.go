@@ -65,7 +65,7 @@ func Run(ctx context.Context, server *local.Server, directory *mail.Directory, o
 		if err != nil {
 			return nil, err
 		}
-		d.checkOutside(ctx, other, server.Now)
+		d.checkOutside(ctx, other)
 	}
 	if !mailserver.SignerInstalled() {
 		d.add("filter", "missing", condition.Warning, NoFilter, mailserver.InstallHint)

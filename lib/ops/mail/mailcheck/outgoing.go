@@ -90,7 +90,7 @@ func (d *domainChecker) checkHELO(ctx context.Context, sources []netip.Addr) {
 
 // checkOutside tests what needs servers elsewhere: that each outgoing address reaches another domain's MX at port 25,
 // and that a blocklist answers this server's resolver.
-func (d *domainChecker) checkOutside(ctx context.Context, other string, now func() time.Time) {
+func (d *domainChecker) checkOutside(ctx context.Context, other string) {
 	hosts, err := d.resolver.mx(ctx, other)
 	var addrs []netip.Addr
 	if err == nil {
@@ -111,7 +111,7 @@ func (d *domainChecker) checkOutside(ctx context.Context, other string, now func
 			continue
 		}
 		detail := ""
-		if err := greet(ctx, source, host.OfFamily(addrs, source), now); err != nil {
+		if err := greet(ctx, source, host.OfFamily(addrs, source), d.server.Now); err != nil {
 			detail = fmt.Sprintf("mail from %s cannot reach %s: %s", source, other, fault.Message(err))
 		}
 		d.addDNSResult("port 25", nil, condition.Failed, detail, "ask the hosting provider to open outgoing port 25, or use a smart host: iwx-mail smart-host set HOST --user NAME")

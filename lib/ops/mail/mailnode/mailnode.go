@@ -64,7 +64,6 @@ func (w *LoadWatcher) Extend(s *cluster.Status) {
 
 // Run keeps the findings up to date until ctx ends.
 func (w *LoadWatcher) Run(ctx context.Context) error {
-	var reported []mail.Load
 	for round := 0; wait.Sleep(ctx, 10*time.Second) == nil; round++ {
 		if before, _ := w.late.Load().(mail.Late); round%12 == 0 { // Listing the queue costs more than the rest.
 			if late := mailserver.ReadLate(ctx, w.Server.Root, before, w.Server.Now()); late != before {
@@ -72,8 +71,8 @@ func (w *LoadWatcher) Run(ctx context.Context) error {
 				w.Changed()
 			}
 		}
+		reported, _ := w.limits.Load().([]mail.Load)
 		if loads := mailserver.NearLimits(ctx, w.Server.Root, false); !slices.Equal(loads, reported) {
-			reported = loads
 			w.limits.Store(loads)
 			w.Changed()
 		}

@@ -35,9 +35,6 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// Port is where the service listens, at the quorum IP.
-const Port = mail.PasswordPort
-
 // requestLimit is the time for one change.
 const requestLimit = 25 * time.Second
 
@@ -65,7 +62,7 @@ func (s *Service) with(ctx context.Context, do func(*local.Server) error) error 
 func (s *Service) Run(ctx context.Context) error {
 	var at netip.AddrPort
 	err := s.with(ctx, func(server *local.Server) error {
-		at = netip.AddrPortFrom(server.Identity.Manager.Addr(), Port)
+		at = netip.AddrPortFrom(server.Identity.Manager.Addr(), mail.PasswordPort)
 		return nil
 	})
 	if err != nil {
