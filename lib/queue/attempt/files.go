@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -236,12 +235,11 @@ func line(text string) string {
 
 // readPage reads the first page of the file. It is empty if the file is shorter.
 func readPage(file *os.File) (record.Page, error) {
-	page := make([]byte, record.PageSize)
-	n, err := file.ReadAt(page, 0)
-	if err != nil && err != io.EOF {
+	page, err := readAt(file, 0, record.PageSize)
+	if err != nil {
 		return record.Page{}, err
 	}
-	return record.DecodePage(page[:n])
+	return record.DecodePage(page)
 }
 
 // unixMilli returns the zero time for 0.
