@@ -27,7 +27,7 @@ func (s *Setup) DrainNotice() (longest time.Duration) {
 // reportExternalDrain adds what a drained server knows about its connections, since there is no engine to ask.
 func (v *View) reportExternalDrain(p *Policy, m *member, r *MemberReport) {
 	noticed := slices.ContainsFunc(v.Setup.Drains, func(d Drain) bool {
-		return d.Server == m.ID && (d.Service == "" || d.Service == p.Name()) && v.Now.Sub(d.Since).Abs() >= DrainNotice(p.Check)
+		return d.Covers(p, m.ID) && v.Now.Sub(d.Since).Abs() >= DrainNotice(p.Check)
 	})
 	pulse := cmp.Or(m.Pulse, &health.Pulse{})
 	open, counted := pulse.Drained[p.Name()]

@@ -45,6 +45,11 @@ type Drain struct {
 	Entry   uint64    `json:"entry,omitempty"` // the entry of the command queue that drains the server for its turn; 0: an administrator did
 }
 
+// Covers reports whether the drain applies to the server with this id in a policy.
+func (d Drain) Covers(p *Policy, server string) bool {
+	return d.Server == server && (d.Service == "" || d.Service == p.Name())
+}
+
 // RebootDrainer is the Who of the drains that iwx-node reboot begins. It ends no others.
 const RebootDrainer = "iwx-node reboot"
 
@@ -207,7 +212,5 @@ func (s *Setup) KeepsVIP(p *Policy) bool { return s.Forwarding(p).keepsVIP() }
 
 // drains reports whether a server should get no new connections of the policy.
 func (s *Setup) drains(p *Policy, server string) bool {
-	return slices.ContainsFunc(s.Drains, func(d Drain) bool {
-		return d.Server == server && (d.Service == "" || d.Service == p.Name())
-	})
+	return slices.ContainsFunc(s.Drains, func(d Drain) bool { return d.Covers(p, server) })
 }

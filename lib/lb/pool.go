@@ -259,10 +259,7 @@ func (v *View) EndpointAnswers(id string) map[string]string {
 // choose returns the index of the destination to use for a server: the first whose check passes; else the
 // one in the engine, if it is not checked yet; else the last.
 func (v *View) choose(p *Policy, s *Server, destinations []destination) int {
-	works := func(d destination) bool {
-		state := v.verdict(p, s, d).State
-		return state == health.Up || state == health.Starting
-	}
+	works := func(d destination) bool { return v.verdict(p, s, d).Works() }
 	inUse := func(d destination) bool {
 		_, in := v.Actual[p.Key()].Servers[d.addr]
 		return in && v.verdict(p, s, d).State == health.Unknown

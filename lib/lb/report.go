@@ -101,7 +101,7 @@ func (s *Setup) Participation(r *Report) map[string]Participation {
 			// Does it get new connections, or would it if the one server of the policy failed?
 			getsNew := m.In && m.Weight > 0 || m.Spare
 			if s.External {
-				getsNew = m.KeptDespiteFailure || !m.Broken && (m.Verdict.State == health.Up || m.Verdict.State == health.Starting)
+				getsNew = m.KeptDespiteFailure || !m.Broken && m.Verdict.Works()
 			}
 			drained := s.drains(p, m.Server)
 			share.Current = share.Current && m.Draining == drained

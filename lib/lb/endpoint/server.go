@@ -193,7 +193,7 @@ func (v *snapshot) answers() []Answer {
 			reason = broken
 		case s.Drained:
 			reason = "drained"
-		case verdict.State == health.Up, verdict.State == health.Starting:
+		case verdict.Works():
 		case judged && !verdict.Hard: // The manager knows of no healthier server.
 		case verdict.State == health.Down:
 			reason = cmp.Or(verdict.Last.Reason, "down")

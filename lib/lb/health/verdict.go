@@ -44,6 +44,9 @@ const (
 	probation = time.Minute      // the minimum; twice the wait, if that is longer
 )
 
+// Works reports whether the target is up, or in its slow start.
+func (v Verdict) Works() bool { return v.State == Up || v.State == Starting }
+
 // WeightPercent returns how much of its weight a target gets, in percent: 0 while it is down, 10
 // rising to 100 during the slow start, else 100.
 func (v Verdict) WeightPercent(slow time.Duration, now time.Time) int {

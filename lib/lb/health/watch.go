@@ -82,7 +82,7 @@ func (w *watchedTarget) probeNow() {
 // isSpare reports whether the service is in use at another of its addresses, without a recent failure there.
 func (w *watchedTarget) isSpare() bool {
 	for _, other := range w.alternatives {
-		if other.verdict.State == Up || other.verdict.State == Starting {
+		if other.verdict.Works() {
 			return other != w && other.verdict.Fails == 0
 		}
 	}

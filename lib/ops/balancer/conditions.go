@@ -122,7 +122,7 @@ func Members(report *lb.Report, drains []lb.Drain) (list []Member) {
 		for _, m := range s.Members {
 			l := Member{MemberReport: m, Service: s}
 			for _, d := range drains { // of two drains the earlier one counts
-				if d.Server == m.Server && (d.Service == "" || d.Service == s.Policy.Name()) && (l.drained.IsZero() || d.Since.Before(l.drained)) {
+				if d.Covers(&s.Policy, m.Server) && (l.drained.IsZero() || d.Since.Before(l.drained)) {
 					l.drained = d.Since
 				}
 			}
