@@ -85,7 +85,7 @@ func (k *kernel) addAddress(link string, addr netip.Addr) error {
 	if err != nil {
 		return fmt.Errorf("interface %s: %w", link, err)
 	}
-	err = k.do(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE, ifaddrmsg(i.Index, netip.PrefixFrom(addr, addr.BitLen())), func(e *netlink.AttributeEncoder) {
+	err = k.do(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE, ifaddrmsg(i.Index, host.Single(addr)), func(e *netlink.AttributeEncoder) {
 		e.Bytes(unix.IFA_LOCAL, addr.AsSlice())
 		e.Bytes(unix.IFA_ADDRESS, addr.AsSlice())
 		e.Uint32(unix.IFA_FLAGS, unix.IFA_F_NODAD|unix.IFA_F_NOPREFIXROUTE)
@@ -100,7 +100,7 @@ func (k *kernel) addAddress(link string, addr netip.Addr) error {
 
 // deleteAddress deletes an address that addAddress has added.
 func (k *kernel) deleteAddress(link string, addr netip.Addr) error {
-	return k.deletePrefix(link, netip.PrefixFrom(addr, addr.BitLen()))
+	return k.deletePrefix(link, host.Single(addr))
 }
 
 // deletePrefix deletes an address with its network from an interface.

@@ -130,7 +130,7 @@ func (h *heldAddress) locate() (err error) {
 		h.link = host.Address{Interface: loopback}
 		if other := h.heldOn(""); other != "" {
 			err = fmt.Errorf("virtual IP %s is configured on %s, so this server answers for it", h.addr, other)
-			return fault.Hint(err, "ip address delete %s dev %s", netip.PrefixFrom(h.addr, h.addr.BitLen()), other)
+			return fault.Hint(err, "ip address delete %s dev %s", host.Single(h.addr), other)
 		}
 	default:
 		err = fmt.Errorf("virtual IP %s: this version of iwx does not support the role %q", h.addr, h.Role)
