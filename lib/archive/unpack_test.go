@@ -290,7 +290,8 @@ func TestWriter(t *testing.T) {
 
 	for i, compression := range []string{"", "gzip", "zstd"} {
 		var b bytes.Buffer
-		w := NewWriter(&b, compression)
+		w, err := NewWriter(&b, compression)
+		must(t, err)
 		must(t, w.Account(&Account{Version: Version, User: "ann", OldHome: "/home/ann", Sites: []Site{{Domain: "example.org"}}}))
 		must(t, w.Tree(t.Context(), FilesDir, user, func(name string) bool {
 			return name == "php-fpm" || name == "home/vanishes" && os.Remove(in(name)) != nil

@@ -32,7 +32,6 @@ type Writer struct {
 	compressor io.WriteCloser // nil for none
 	out        *bufio.Writer
 	tar        *tar.Writer
-	err        error // of NewWriter
 	buffer     []byte
 	notes      notes
 	homes      []home
@@ -42,30 +41,33 @@ type Writer struct {
 
 type inode struct{ device, number uint64 }
 
-// NewWriter returns a Writer to w. compression is "", "gzip" or "zstd"; with any other, all methods fail.
-func NewWriter(w io.Writer, compression string) *Writer {
-	a := &Writer{buffer: make([]byte, chunkSize), linked: map[inode]string{}}
+// NewWriter returns a Writer to w. compression is "", "gzip" or "zstd".
+func NewWriter(w io.Writer, compression string) (a *Writer, err error) {
+	a = &Writer{buffer: make([]byte, chunkSize), linked: map[inode]string{}}
 	switch compression {
 	case "":
 	case "gzip":
 		a.compressor = gzip.NewWriter(w)
 	case "zstd":
-		a.compressor, a.err = zstd.NewWriter(w, zstd.WithEncoderConcurrency(2))
+		a.compressor, err = zstd.NewWriter(w, zstd.WithEncoderConcurrency(2))
 	default:
-		a.err = fault.New(fault.Usage, "unknown compression %q: expected gzip or zstd", compression)
+		err = fault.New(fault.Usage, "unknown compression %q: expected gzip or zstd", compression)
+	}
+	if err != nil {
+		return nil, err
 	}
 	if a.compressor != nil {
 		w = a.compressor
 	}
 	a.out = bufio.NewWriterSize(w, chunkSize)
 	a.tar = tar.NewWriter(a.out)
-	return a
+	return a, nil
 }
 
 // Account writes the description. It fails if Read would refuse it, and does not change it.
 func (w *Writer) Account(a *Account) error {
 	data, err := json.MarshalIndent(a, "", "  ")
-	if err = cmp.Or(w.err, err); err != nil {
+	if err != nil {
 		return err
 	}
 	copied, err := decode(data)
@@ -85,9 +87,6 @@ func (w *Writer) Account(a *Account) error {
 
 // File adds the regular file at the path file, such as a dump, as name.
 func (w *Writer) File(name, file string) error {
-	if w.err != nil {
-		return w.err
-	}
 	f, err := os.Open(file)
 	if err != nil {
 		return err
@@ -104,27 +103,20 @@ func (w *Writer) File(name, file string) error {
 	return fault.Wrap(err, "archiving %s", file)
 }
 
-// Tree adds the directory dir as name: FilesDir, a directory in it, or a mailbox. Only root may be able to replace
-// dir and its parents. Below it, no link is followed, and files may change or vanish meanwhile. skip, if not nil,
-// gets each path relative to dir; a directory is skipped with its contents.
+// Tree adds the directory dir as name: FilesDir, or a directory below MailDir. Only root may be able to replace dir and
+// its parents. Below it, no link is followed, and files may change or vanish meanwhile. skip gets each path relative
+// to dir; a directory is skipped with its contents.
 //
 // Absolute links into the user's files become relative. What Unpack would refuse is listed in Skipped.
 func (w *Writer) Tree(ctx context.Context, name, dir string, skip func(relative string) bool) error {
-	if w.err != nil {
-		return w.err
-	}
 	f, err := os.OpenFile(dir, openDirectory, 0)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
 	t := &treeWriter{Writer: w, ctx: ctx, top: name, skip: skip, homes: w.homes}
-	if p := placeOf(name + "/"); p.tree == FilesDir {
-		below := path.Clean(p.rest)
-		t.homes = append([]home{{path.Clean(dir), below}}, t.homes...)
-		if userDir, found := strings.CutSuffix(path.Clean(dir), "/"+below); found {
-			t.homes = append(t.homes, home{userDir, "."})
-		}
+	if name == FilesDir {
+		t.homes = append([]home{{path.Clean(dir), "."}}, t.homes...)
 	}
 	err = t.directory(f, name)
 	w.Skipped = w.notes.all()
@@ -133,9 +125,6 @@ func (w *Writer) Tree(ctx context.Context, name, dir string, skip func(relative 
 
 // Close ends the archive. It does not close the underlying writer.
 func (w *Writer) Close() error {
-	if w.err != nil {
-		return w.err
-	}
 	err := cmp.Or(w.tar.Close(), w.out.Flush())
 	if w.compressor != nil {
 		err = cmp.Or(err, w.compressor.Close())
@@ -200,7 +189,7 @@ func isGone(err error) bool {
 }
 
 func (t *treeWriter) entry(dir int, base, name string) error {
-	if t.skip != nil && t.skip(name[len(t.top)+1:]) {
+	if t.skip(name[len(t.top)+1:]) {
 		return nil
 	}
 	if _, why := cleanName(name + "/"); why != "" {

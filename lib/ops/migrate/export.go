@@ -196,7 +196,10 @@ func (e *Export) Write(to io.Writer, compression string) (skipped []string, err 
 		return nil, err
 	}
 	defer stage.Remove()
-	w := archive.NewWriter(to, compression)
+	w, err := archive.NewWriter(to, compression)
+	if err != nil {
+		return nil, err
+	}
 	if err := w.Account(e.Account); err != nil {
 		return nil, err
 	}
