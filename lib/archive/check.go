@@ -159,10 +159,10 @@ func (a *Account) checkSites(own names) error {
 		}
 		if domain, err := site.ParseDomain(s.Domain); err == nil && path.Clean(s.Docroot) == site.HomeName {
 			s.Docroot = path.Join(site.SitesName, domain)
-			a.Skipped = append(a.Skipped, fmt.Sprintf("%s would publish the whole home, so it gets the empty document root %s; move its files there", domain, s.Docroot))
+			a.Skip("%s would publish the whole home, so it gets the empty document root %s; move its files there", domain, s.Docroot)
 		}
 		wrong = append(wrong, s.check())
-		for _, name := range append([]string{s.Domain}, s.Aliases...) {
+		for _, name := range s.Names() {
 			wrong = append(wrong, own.add("domain", name))
 		}
 	}

@@ -2,6 +2,7 @@ package archive
 
 import (
 	"path"
+	"path/filepath"
 	"strings"
 
 	"iwx/lib/site"
@@ -109,22 +110,12 @@ func judge(p place, target string, homes []home) (safe string, keep bool) {
 	}
 	for _, h := range homes {
 		if below, found := strings.CutPrefix(target+"/", h.path+"/"); found {
-			return relative(dir, path.Join(h.dir, below)), true
+			way, _ := filepath.Rel(dir, path.Join(h.dir, below)) // Both are relative, and dir has no "..".
+			return path.Clean(way), true
 		}
 	}
 	if interpreter().MatchString(target) {
 		return target, true
 	}
 	return "", false
-}
-
-// relative returns the way from one directory to a path. Both are clean, and relative to the same directory.
-func relative(from, to string) string {
-	up := ""
-	for ; from != "."; from, up = path.Dir(from), up+"../" {
-		if below, found := strings.CutPrefix(to+"/", from+"/"); found {
-			return path.Clean(up + below)
-		}
-	}
-	return path.Clean(up + to)
 }

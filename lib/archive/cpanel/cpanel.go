@@ -76,7 +76,7 @@ func (t *translator) skip(format string, args ...any) {
 	const most = 10_000
 	switch n := len(t.account.Skipped); {
 	case n < most:
-		t.account.Skipped = append(t.account.Skipped, fmt.Sprintf(format, args...))
+		t.account.Skip(format, args...)
 	case n == most:
 		t.refuse("more than %d items cannot be carried over; the first is: %s", most, t.account.Skipped[0])
 	}

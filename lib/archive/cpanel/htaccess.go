@@ -195,8 +195,7 @@ func (t *translator) adaptHtaccess(name, text string) string {
 		}
 		out.WriteString(instead)
 	}
-	if slices.Sort(extensions); len(extensions) > 0 {
-		extensions = slices.Compact(extensions)
+	if extensions = lists.Unique(extensions); len(extensions) > 0 {
 		note("only .php files run as PHP here, so .%.200s files that contain PHP code are denied", strings.Join(extensions, " and ."))
 		out.WriteString(t.denyScripts(path.Dir(name), extensions))
 	}
@@ -221,9 +220,8 @@ func (t *translator) denyScripts(dir string, extensions []string) string {
 	if len(patterns) > most {
 		patterns = lists.Map(extensions, func(ext string) string { return `(?i)\.` + quoted(ext) + `(\.|$)` })
 	}
-	slices.Sort(patterns)
 	var out strings.Builder
-	for _, pattern := range slices.Compact(patterns) {
+	for _, pattern := range lists.Unique(patterns) {
 		fmt.Fprintf(&out, "\n# Added by iwx-site import, so that PHP code is not sent as text.\n<FilesMatch \"%s\">\nRequire all denied\n</FilesMatch>\n", pattern)
 	}
 	return out.String()

@@ -320,7 +320,7 @@ func (t *translator) readCertificates() {
 		s.AutoTLS = (strings.Contains(issuer, "Let's Encrypt") || strings.Contains(issuer, "cPanel")) && leaf.NotAfter.Sub(leaf.NotBefore) < 100*24*time.Hour
 
 		var covered, dropped, apart []string
-		for _, name := range slices.Compact(slices.Sorted(slices.Values(s.Aliases))) {
+		for _, name := range lists.Unique(s.Aliases) {
 			plain := strings.TrimPrefix(name, "www.")
 			switch {
 			case leaf.VerifyHostname(name) == nil && leaf.VerifyHostname(strings.TrimPrefix(name, site.Wildcard)) == nil:
