@@ -35,6 +35,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // LockWait is how long a process waits for another that changes sites: to add hundreds of them takes a
@@ -120,10 +121,7 @@ func Find(ctx context.Context, server *local.Server, text string) (*state.SiteRo
 // applierFor returns an applier that knows what the sites of an intent take over.
 func (e *Editor) applierFor(intent *site.Intent) applier {
 	own := *e.applier
-	own.begun = map[string]site.Begun{}
-	for _, begun := range intent.Begun {
-		own.begun[begun.Spec.Domain] = begun
-	}
+	own.begun = lists.ByKey(intent.Begun, func(b site.Begun) string { return b.Spec.Domain })
 	return own
 }
 
@@ -305,11 +303,7 @@ func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
 	if len(rows) == 0 {
 		return nil
 	}
-	var specs []site.Spec
-	var domains []string
-	for i := range rows {
-		specs, domains = append(specs, rows[i].Spec), append(domains, rows[i].Domain)
-	}
+	specs := lists.Map(rows, func(r state.SiteRow) site.Spec { return r.Spec })
 	if err := e.applier.apply(ctx, specs); err != nil {
 		return err
 	}
@@ -327,11 +321,8 @@ func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
 			keptFiles[rows[i].UID] = append(slices.Clip(keptFiles[rows[i].UID]), &rows[i].Site)
 		}
 	}
-	if kept := e.dropDatabases(ctx, rows, users); len(kept) > 0 {
-		isKept := func(domain string) bool { return slices.Contains(kept, domain) }
-		rows = slices.DeleteFunc(slices.Clone(rows), func(r state.SiteRow) bool { return isKept(r.Domain) })
-		domains = slices.DeleteFunc(domains, isKept)
-	}
+	kept := e.dropDatabases(ctx, rows, users)
+	rows = lists.Filter(rows, func(r state.SiteRow) bool { return !slices.Contains(kept, r.Domain) })
 	for i := range rows {
 		s, homes := &rows[i].Site, account.Homes{Root: e.Root}
 		if rows[i].Purge && rows[i].WithAccount { // The command may have been killed before it got to the messages.
@@ -360,6 +351,7 @@ func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
 		e.applier.warnf("%s; iwx-queued will try every hour to delete the user there, and will then free the name", fault.Message(err))
 		return e.applier.pruneCertificates(ctx)
 	}
+	domains := lists.Map(rows, func(r state.SiteRow) string { return r.Domain })
 	if _, err := e.Save(ctx, &state.SiteChange{Ended: domains}); err != nil {
 		return err
 	}

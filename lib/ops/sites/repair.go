@@ -25,13 +25,18 @@ func (e *Editor) OrderAll(ctx context.Context) (*site.Order, error) {
 		}
 	}
 	rows, err := e.Store.Sites(ctx)
-	order := &site.Order{Specs: []site.Spec{}, All: true}
+	return &site.Order{Specs: presentSpecs(rows), All: true}, err
+}
+
+// presentSpecs returns the specs of the sites that are not being deleted. The result is never nil.
+func presentSpecs(rows []state.SiteRow) []site.Spec {
+	specs := []site.Spec{}
 	for i := range rows {
 		if !rows[i].Deleted {
-			order.Specs = append(order.Specs, rows[i].Spec)
+			specs = append(specs, rows[i].Spec)
 		}
 	}
-	return order, err
+	return specs
 }
 
 // Whether Repair makes homes.
@@ -88,12 +93,6 @@ func (e *Editor) Repair(ctx context.Context, homes bool) error {
 	if err != nil {
 		return errors.Join(refused, err)
 	}
-	specs = nil
-	for i := range rows {
-		if !rows[i].Deleted {
-			specs = append(specs, rows[i].Spec)
-		}
-	}
-	err = e.setRedisUsers(ctx, specs, func(string) bool { return len(behind) > 0 })
+	err = e.setRedisUsers(ctx, presentSpecs(rows), func(string) bool { return len(behind) > 0 })
 	return errors.Join(refused, err, e.applier.pruneCertificates(ctx))
 }
