@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -55,7 +54,7 @@ func (f Figures) Of(s *site.Site) Usage { return f[key(s)] }
 // Read returns the stored figures. A missing or damaged file has none, so all are measured again.
 func Read(server *local.Server) Figures {
 	f := Figures{}
-	if text, err := os.ReadFile(server.DiskUsage); err != nil || json.Unmarshal(text, &f) != nil || f == nil {
+	if atomicfile.ReadJSON(server.DiskUsage, &f) != nil || f == nil {
 		return Figures{}
 	}
 	return f

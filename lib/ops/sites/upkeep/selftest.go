@@ -2,7 +2,6 @@ package upkeep
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -106,8 +105,7 @@ func (t *SelfTester) save(result *health.SelfTest) {
 		t.Log.Info("the self-test passes again")
 	}
 	if !reflect.DeepEqual(before, result) || unix.Utimes(t.Server.SelfTest, nil) != nil {
-		text, _ := json.Marshal(result)                      // It has only texts and numbers.
-		_ = atomicfile.Write(t.Server.SelfTest, text, 0o600) // The status reports a full disk.
+		_ = atomicfile.WriteJSON(t.Server.SelfTest, result) // The status reports a full disk.
 	}
 }
 
