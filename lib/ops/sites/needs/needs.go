@@ -148,28 +148,34 @@ func (need *needs) lacksVarnish(server string) error {
 
 // checkOwn fails if a node cannot run a site's own Apache, cache its pages, size its PHP or have sites that share a user, by its last report.
 func (need *needs) checkOwn(n *cluster.Node) error {
+	const install, upgrade = "install this version on %s", "iwx-node upgrade %s"
+	predates := func(format int) bool { return n.Status.Version != "" && n.Status.SiteFormat < format }
+	tooOld := func(domain, lack, hint string) error {
+		err := fault.New(fault.Failed, "site %s on %s: its version of iwx %s", domain, n.Name, lack)
+		return fault.Hint(err, hint, n.Name)
+	}
 	switch {
-	case need.shared != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatShared:
-		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support several sites per user", need.shared, n.Name), "install this version on %s", n.Name)
-	case need.crontab != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatPrograms:
-		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support a crontab per site", need.crontab, n.Name), "install this version on %s", n.Name)
-	case need.names != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatNames:
-		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx supports neither long database names nor an old home in /chroot", need.names, n.Name), "install this version on %s", n.Name)
-	case need.sized != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatSizes:
-		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support pm and opcache settings", need.sized, n.Name), "install this version on %s", n.Name)
-	case need.extended != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatPrograms:
-		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support these PHP settings", need.extended, n.Name), "iwx-node upgrade %s", n.Name)
-	case need.programs != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatPrograms:
-		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support web applications and workers", need.programs, n.Name), "iwx-node upgrade %s", n.Name)
+	case need.shared != "" && predates(site.FormatShared):
+		return tooOld(need.shared, "does not support several sites per user", install)
+	case need.crontab != "" && predates(site.FormatPrograms):
+		return tooOld(need.crontab, "does not support a crontab per site", install)
+	case need.names != "" && predates(site.FormatNames):
+		return tooOld(need.names, "supports neither long database names nor an old home in /chroot", install)
+	case need.sized != "" && predates(site.FormatSizes):
+		return tooOld(need.sized, "does not support pm and opcache settings", install)
+	case need.extended != "" && predates(site.FormatPrograms):
+		return tooOld(need.extended, "does not support these PHP settings", upgrade)
+	case need.programs != "" && predates(site.FormatPrograms):
+		return tooOld(need.programs, "does not support web applications and workers", upgrade)
 	case need.cached != "" && n.Status.SiteFormat > 0 && n.Status.SiteFormat < site.FormatCache:
-		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support --cache", need.cached, n.Name), "install this version on %s", n.Name)
+		return tooOld(need.cached, "does not support --cache", install)
 	case need.shield != "" && n.Status.SiteFormat > 0 && n.Status.SiteFormat < site.FormatShield:
-		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx supports neither --shield nor --cache-keep", need.shield, n.Name), "install this version on %s", n.Name)
+		return tooOld(need.shield, "supports neither --shield nor --cache-keep", install)
 	case need.cached != "" && n.Status.Sites != nil && n.Status.Sites.NoVarnish:
 		return need.lacksVarnish(n.Name)
 	case need.own == "":
-	case n.Status.Version != "" && n.Status.SiteFormat < site.FormatUnits:
-		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support --htaccess own", need.own, n.Name), "install this version on %s", n.Name)
+	case predates(site.FormatUnits):
+		return tooOld(need.own, "does not support --htaccess own", install)
 	case need.isolated && n.Status.Sites != nil && n.Status.Sites.NoOwnApache != "":
 		what, remedy, _ := strings.Cut(n.Status.Sites.NoOwnApache, "; ")
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: %s", need.own, n.Name, what), "on %s: %s", n.Name, remedy)
