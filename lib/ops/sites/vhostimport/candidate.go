@@ -164,8 +164,7 @@ func (i *Importer) Plan() (*sites.Change, error) {
 		if cand.Skipped() {
 			continue
 		}
-		n := slices.IndexFunc(ch.Specs, func(s site.Spec) bool { return s.Domain == cand.Site.Domain })
-		cand.Site = &ch.Specs[n].Site
+		cand.Site = &ch.Spec(cand.Site.Domain).Site
 		ch.Taken[cand.Site.Domain] = cand.Adoption
 		if cand.From != "" {
 			bytesToCopy += cand.Content.Bytes

@@ -64,9 +64,6 @@ func (l Differences) String() string {
 // candidates fails, it tests each alone. A candidate that cannot be tested gets an obstacle or a warning;
 // compare itself fails only when the context ends.
 func (i *Importer) compare(p *plan.Plan, list []*Candidate) error {
-	if len(list) == 0 {
-		return nil
-	}
 	err := i.compareOldAndNew(p, list)
 	switch {
 	case err == nil || i.ctx.Err() != nil:
