@@ -192,15 +192,12 @@ func makeHome(dir *os.File, s *site.Site, gid int, mode uint32, replaceForeign b
 			return nil, err
 		case st.Uid == s.UID && st.Mode&0o7 == 0:
 			return home, nil
-		case st.Uid == s.UID: // others had access
-			if err := setModeAndOwner(home, int(s.UID), gid, mode); err != nil {
-				home.Close()
-				return nil, err
-			}
-			return home, nil
-		case st.Uid == 0 && isEmpty(home): // makeDir has just made it, or a killed run has
+		case st.Uid == s.UID, // others had access
+			st.Uid == 0 && isEmpty(home): // makeDir has just made it, or a killed run has
 			uid := int(s.UID)
-			err := makeLink(dir, home, site.RootName, path.Join("..", site.RootName), uid)
+			if st.Uid != s.UID {
+				err = makeLink(dir, home, site.RootName, path.Join("..", site.RootName), uid)
+			}
 			if err == nil || errors.Is(err, fs.ErrExist) {
 				err = setModeAndOwner(home, uid, gid, mode)
 			}
