@@ -179,8 +179,7 @@ type Converger struct {
 	Appliers map[string]Applier // by kind
 	Journal  Journal
 	Lock     func(ctx context.Context) (unlock func(), err error) // may be nil
-	Limit    time.Duration                                        // of one call of an applier; 0: callLimit
-	Limits   map[string]time.Duration                             // by kind, instead of Limit
+	Limits   map[string]time.Duration                             // of one call, by kind; the default is callLimit
 	Now      func() time.Time
 	Log      *slog.Logger
 

@@ -249,7 +249,7 @@ func TestHungItem(t *testing.T) {
 	w := newWorld()
 	h := hanging{w, make(chan struct{})}
 	c := w.converger()
-	c.Appliers["mount"], c.Limit = h, time.Millisecond
+	c.Appliers["mount"], c.Limits["mount"] = h, time.Millisecond
 	rev := document("mount /hung=1", "mount /b=1").Revision()
 	for _, want := range []string{"no response within 1ms; it may still be hung", "the operation that started at 1970-01-01T00:00:01Z is still hung"} {
 		s, err := c.Converge(t.Context(), rev)
@@ -276,7 +276,7 @@ func (slow) Check(ctx context.Context, _ converge.Item) (string, error) {
 func TestLateItem(t *testing.T) {
 	w := newWorld()
 	c := w.converger()
-	c.Appliers["mount"], c.Limit = slow{w}, time.Millisecond
+	c.Appliers["mount"], c.Limits["mount"] = slow{w}, time.Millisecond
 	s, err := c.Converge(t.Context(), document("mount /a=1").Revision())
 	if got := page(s); err != nil || got != "mount /a: failed: did not finish within 1ms: load zone example.org" {
 		t.Errorf("%s, %v", got, err)

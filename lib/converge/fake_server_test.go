@@ -65,7 +65,7 @@ func (w *world) step() error {
 func (w *world) converger() *converge.Converger {
 	return &converge.Converger{
 		Appliers: map[string]converge.Applier{"mount": w, "export": w},
-		Journal:  (*disk)(w), Limit: time.Minute,
+		Journal:  (*disk)(w), Limits: map[string]time.Duration{"mount": time.Minute, "export": time.Minute},
 		Now: func() time.Time { return w.now },
 		Log: slog.New(slog.NewTextHandler(io.Discard, nil)),
 	}

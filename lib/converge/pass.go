@@ -131,7 +131,7 @@ func (c *Converger) check(ctx context.Context, item Item) (change string, err er
 // call calls a method of an applier, with a deadline. If the call hangs in the kernel, for
 // example on a dead file server, only its item has to wait for it.
 func (c *Converger) call(ctx context.Context, item Item, method func(context.Context) error) error {
-	limit := cmp.Or(c.Limits[item.Kind], c.Limit, callLimit)
+	limit := cmp.Or(c.Limits[item.Kind], callLimit)
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	grace := callGrace
