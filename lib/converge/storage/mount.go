@@ -117,6 +117,9 @@ func (g *mounting) mounted() bool {
 	return len(g.here) > 0 && g.is(g.here[0])
 }
 
+// hasShare reports whether a share from any source is mounted and on top.
+func (g *mounting) hasShare() bool { return len(g.here) > 0 && IsShare(g.here[0]) }
+
 // needsRemount reports whether the mount has to be replaced: the server no longer knows its file
 // handle, because it was restored on another disk, and a new mount works. If the server only
 // does not export the directory at present, a new mount fails, and the handle stays valid.
@@ -229,10 +232,8 @@ func (m *Mounter) setSourcePorts() error {
 	set := func(name string, port int) error {
 		return os.WriteFile(filepath.Join(m.SourcePorts, name), fmt.Appendln(nil, port), 0o644)
 	}
-	if err := cmp.Or(set("min_resvport", minSourcePort), set("max_resvport", maxSourcePort)); err != nil {
-		return fault.Hint(err, "set them manually (for a container, on its host): sysctl sunrpc.min_resvport=%d sunrpc.max_resvport=%d", minSourcePort, maxSourcePort)
-	}
-	return nil
+	err = cmp.Or(set("min_resvport", minSourcePort), set("max_resvport", maxSourcePort))
+	return fault.Hint(err, "set them manually (for a container, on its host): sysctl sunrpc.min_resvport=%d sunrpc.max_resvport=%d", minSourcePort, maxSourcePort)
 }
 
 // apply writes the mount's units and starts them. It accepts an administrator's own mount of the share.
@@ -257,9 +258,9 @@ func (g *mounting) apply(ctx context.Context) error {
 		}
 	}
 	// Unmount a former source, or a mount with a stale file handle.
-	if len(g.here) > 0 && IsShare(g.here[0]) && (!g.mounted() || g.needsRemount(ctx)) {
+	if g.hasShare() && (!g.mounted() || g.needsRemount(ctx)) {
 		// A visitor's request may trigger the new mount as soon as the stale one is gone.
-		if err := g.unmount(ctx, g.here[0].Source); err != nil && (!g.mounted() || g.Health(ctx, g.Mount).State != converge.MountOK) {
+		if err := g.unmount(ctx); err != nil && (!g.mounted() || g.Health(ctx, g.Mount).State != converge.MountOK) {
 			return err
 		}
 	}
@@ -310,7 +311,8 @@ func (g *mounting) apply(ctx context.Context) error {
 
 // unmount removes the mount. It fails if the mount is in use. If the server is dead or no
 // longer knows the mount, it detaches the mount by force.
-func (g *mounting) unmount(ctx context.Context, source string) error {
+func (g *mounting) unmount(ctx context.Context) error {
+	source := g.here[0].Source
 	present := Mount{Path: g.Path, Source: source}
 	if g.here[0].Type == "ceph" {
 		present.Ceph.Name = "any"
@@ -336,7 +338,7 @@ func (g *mounting) unmount(ctx context.Context, source string) error {
 	if err := g.readMounts(); err != nil {
 		return err
 	}
-	if len(g.here) > 0 && IsShare(g.here[0]) {
+	if g.hasShare() {
 		return errors.Join(remains, stopErr)
 	}
 	return nil
@@ -354,7 +356,7 @@ func (g *mounting) detach(ctx context.Context, source string) error {
 	defer cancel()
 	err := wait.Until(limited, wait.Every(100*time.Millisecond), func() (bool, error) {
 		err := g.readMounts()
-		return len(g.here) == 0 || !IsShare(g.here[0]), err
+		return !g.hasShare(), err
 	})
 	if err == nil {
 		_ = g.Systemctl(ctx, "kill", unit) // it may have ended
@@ -406,8 +408,8 @@ func (m *Mounter) Remove(ctx context.Context, item converge.Item) error {
 		return nil
 	}
 	made := g.made() != ""
-	if len(g.here) > 0 && IsShare(g.here[0]) {
-		if err := g.unmount(ctx, g.here[0].Source); err != nil {
+	if g.hasShare() {
+		if err := g.unmount(ctx); err != nil {
 			return err
 		}
 	}
