@@ -120,7 +120,7 @@ func (c *Cluster) addRealIP(profile *items, id string, addr netip.Addr) {
 // addDefaultHost adds the item with which the web server at addr answers health checks, and refuses other requests for
 // unknown names. It leaves the item out if the administrator has set up a check that relies on the first site.
 func (c *Cluster) addDefaultHost(profile *items, addr netip.Addr) {
-	if !c.Sites || slices.ContainsFunc(c.Balancing.Policies, func(p lb.Policy) bool { return p.Check.FirstSite() }) {
+	if !c.Sites || c.hasPolicy(func(p *lb.Policy) bool { return p.Check.FirstSite() }) {
 		return
 	}
 	checkers := c.endpointClients()
@@ -144,7 +144,7 @@ func (c *Cluster) ownAddresses() (list []netip.Prefix) {
 		if addr.Is4() && addr.IsLoopback() {
 			addr = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 		}
-		list = append(list, netip.PrefixFrom(addr, addr.BitLen()))
+		list = append(list, host.Single(addr))
 	}
 	slices.SortFunc(list, netip.Prefix.Compare)
 	return slices.Compact(list)

@@ -376,7 +376,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		for _, addr := range watch.VIPs {
 			if !c.Sandboxed {
 				profile.add(vip.Item(addr, vip.Spec{Role: vip.Hidden, Tunnel: c.hasPolicy(func(p *lb.Policy) bool {
-					return p.VIP == addr && p.Forwarding == lb.Tunnel && (len(p.Only) == 0 || slices.Contains(p.Only, n.ID))
+					return p.VIP == addr && p.Forwarding == lb.Tunnel && p.HasMember(n.ID)
 				})}))
 			}
 		}

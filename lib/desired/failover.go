@@ -41,14 +41,15 @@ func (c *Cluster) ring() (failover.Ring, error) {
 
 // addFailover adds the items for a server's part in automatic failover. id is a node's, or lb.ManagerID.
 func (c *Cluster) addFailover(profile *items, id string) {
-	role := map[bool]failover.Role{true: failover.Witness}[id == c.Failover.Witness]
+	var role failover.Role
 	switch id {
 	case lb.ManagerID:
 		role = failover.Manager
 	case c.Standby.Node:
 		role = failover.Standby
-	}
-	if role == 0 {
+	case c.Failover.Witness:
+		role = failover.Witness
+	default:
 		return
 	}
 	ring, err := c.ring()

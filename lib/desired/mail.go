@@ -17,6 +17,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/host"
 )
 
 // Mail holds the settings of mail that the profiles need.
@@ -36,6 +37,9 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 	addresses := []netip.Addr{c.ownAddress(), spec.Manager}
 	if n != nil {
 		addresses = []netip.Addr{n.Address}
+		if n.MailRelay {
+			spec.MessageMiB, spec.Proxy, spec.Certified = c.Config.Mail.MessageMiB, c.mailProxy(n.ID, n.Address), true
+		}
 	} else {
 		spec.Nodes, spec.FormerNodeAddr, spec.SiteHourly = c.senders(), c.ownAddress(), c.Config.Mail.SiteHourly
 		spec.Expiry = mailserver.Expiry{Junk: c.Config.Mail.ExpireJunk, Trash: c.Config.Mail.ExpireTrash}
@@ -45,11 +49,7 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 				return !n.MailRelay && slices.Contains([]netip.Addr{n.Address, n.FormerAddr, n.SourceAddr}, p.Addr())
 			})
 		})
-	}
-	if n == nil {
 		spec.MessageMiB, spec.Proxy = c.Config.Mail.MessageMiB, c.mailProxy(lb.ManagerID, c.Identity.Address)
-	} else if n.MailRelay {
-		spec.MessageMiB, spec.Proxy, spec.Certified = c.Config.Mail.MessageMiB, c.mailProxy(n.ID, n.Address), true
 	}
 
 	if c.Config.Mail.SendmailOnly {
@@ -60,7 +60,7 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 	// Only local addresses may relay. The balancer's may not, since every client comes from it.
 	spec.Local = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")}
 	if c.Sandboxed {
-		spec.Local = []netip.Prefix{netip.PrefixFrom(addresses[0], addresses[0].BitLen())}
+		spec.Local = []netip.Prefix{host.Single(addresses[0])}
 		if n == nil { // Dovecot connects from there
 			spec.Local = append(spec.Local, netip.MustParsePrefix("127.0.0.1/32"))
 		}
@@ -119,7 +119,7 @@ func (c *Cluster) senders() (list []netip.Prefix) {
 	proxies := c.Config.LB.TrustedProxies()
 	for _, addr := range c.memberAddresses() {
 		if !slices.ContainsFunc(proxies, func(p netip.Prefix) bool { return p.Contains(addr) }) {
-			list = append(list, netip.PrefixFrom(addr, addr.BitLen()))
+			list = append(list, host.Single(addr))
 		}
 	}
 	return list

@@ -157,11 +157,11 @@ func (i *Inspector) inspectSite(r *site.Report, users *account.Database, spec *s
 	}
 	certificate := ""
 	if spec.Certificate != "" {
-		certificate = CertificateDifference(CertificatePath(i.Server.Certificates, spec.Certificate), spec.Certificate)
-	}
-	if spec.VHost != "" {
-		if why := CertificateRefused(CertificatePath(i.Server.Certificates, spec.Certificate)); spec.Certificate != "" && certificate == "" && why != "" {
-			r.Add(site.Drift{Domain: spec.Domain, Description: fmt.Sprintf("%s; replace it: iwx-site edit %s --tls-cert FILE --tls-key FILE", why, spec.Domain), NotFixedBySync: true})
+		path := CertificatePath(i.Server.Certificates, spec.Certificate)
+		if certificate = CertificateDifference(path, spec.Certificate); certificate == "" && spec.VHost != "" {
+			if why := CertificateRefused(path); why != "" {
+				r.Add(site.Drift{Domain: spec.Domain, Description: fmt.Sprintf("%s; replace it: iwx-site edit %s --tls-cert FILE --tls-key FILE", why, spec.Domain), NotFixedBySync: true})
+			}
 		}
 	}
 	for _, what := range append([]string{certificate}, served...) {
@@ -257,10 +257,7 @@ func (i *Inspector) leftovers(r *site.Report, webs []*vhost.Server, known map[st
 		if web == nil {
 			continue
 		}
-		domains, err := web.UnknownSites(func(domain string) bool {
-			name, is := known[domain]
-			return is && name == web.Name
-		})
+		domains, err := web.UnknownSites(func(domain string) bool { return known[domain] == web.Name })
 		if err != nil {
 			return err
 		}

@@ -15,10 +15,14 @@ import (
 	"iwx/lib/sys/lists"
 )
 
-// addExports adds the items of a manager that exports the shared storage: one for each share, open
-// only to the addresses of the members.
-func (c *Cluster) addExports(profile *items) {
-	if c.Sandboxed || c.Config.Storage.Server != "" {
+// addManagerStorage adds the manager's items for the shares. It mounts them if the storage is outside the cluster.
+// Otherwise it exports each share, open only to the addresses of the members.
+func (c *Cluster) addManagerStorage(profile *items) {
+	if c.Sandboxed {
+		return
+	}
+	if c.Config.Storage.Server != "" {
+		c.addMounts(profile, nil)
 		return
 	}
 	clients := c.memberAddresses()
@@ -35,15 +39,6 @@ func (c *Cluster) memberAddresses() (list []netip.Addr) {
 	}
 	slices.SortFunc(list, netip.Addr.Compare)
 	return slices.Compact(list)
-}
-
-// addManagerStorage adds the manager's items for the shares: it exports them, or mounts them if the
-// storage is outside the cluster.
-func (c *Cluster) addManagerStorage(profile *items) {
-	c.addExports(profile)
-	if c.Config.Storage.Server != "" {
-		c.addMounts(profile, nil)
-	}
 }
 
 // delegates reports whether the nodes may hold delegations. An older one would not refresh its cache under a lock.

@@ -64,7 +64,7 @@ func TestExportsOfMove(t *testing.T) {
 	} {
 		is := &Cluster{Identity: &cluster.Identity{ClusterID: "0123456789abcdef"}, Config: config, Members: members}
 		var all items
-		is.addExports(&all)
+		is.addManagerStorage(&all)
 		if all.err != nil {
 			t.Fatal(all.err)
 		}
