@@ -15,7 +15,7 @@ func (r *inspection) reportCron() error {
 	if r.Sandboxed() || (crontab.Cron{Paths: r.Paths}).Runs() || job.ReadLease(r.JobServer).Until > 0 {
 		return nil
 	}
-	sites, err := r.Store.SitesWithJobs(r.ctx)
+	sites, err := r.Store.SitesWithJobs(r.Ctx)
 	if slices.ContainsFunc(sites, func(s state.SiteHere) bool { return !s.Spec.Suspended && !s.Spec.Deleted }) {
 		r.add(condition.KindCron, "not running", condition.Warning, "no server runs the sites' cron jobs",
 			"install and start cron on all servers: iwx-cluster-setup enable web")

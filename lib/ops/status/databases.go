@@ -24,7 +24,7 @@ func AfterFailover(s *local.Server) bool {
 
 // reportDatabases reports the sites that cannot use their database.
 func (r *inspection) reportDatabases() {
-	ctx, cancel := context.WithTimeout(r.ctx, askLimit)
+	ctx, cancel := context.WithTimeout(r.Ctx, askLimit)
 	defer cancel()
 	list, err := DatabaseConditions(ctx, r.Server)
 	r.Own, r.unaudited, r.slowAudit = append(r.Own, list...), err, err != nil && ctx.Err() != nil

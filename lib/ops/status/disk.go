@@ -44,7 +44,7 @@ func (r *inspection) reportReserve() {
 		}
 		r.note(condition.KindReserve, "missing", "to "+missing+": "+command)
 	} else if homes := r.Config.Homes(); r.IsManager() && reserve.Enabled(r.Paths) && reserve.Exposed(r.Paths, homes) {
-		rows, _ := r.Store.Sites(r.ctx) // The check of the sites reports the error.
+		rows, _ := r.Store.Sites(r.Ctx) // The check of the sites reports the error.
 		if account.CheckQuotas(homes) == nil && !slices.ContainsFunc(rows, func(s state.SiteRow) bool { return s.Site.Quota == 0 }) {
 			return
 		}

@@ -30,14 +30,14 @@ func (r *inspection) reportFailover(rows []nodestatus.Row) error {
 		r.add(condition.KindManager, string(d.State), condition.Failed, d.Reason, d.Hint)
 		return nil
 	}
-	f, err := r.Store.Failover(r.ctx)
+	f, err := r.Store.Failover(r.Ctx)
 	if err != nil || f.Witness == "" {
 		return err
 	}
-	if successor, err := r.Store.Successor(r.ctx); err != nil || successor != nil && !successor.Switching() {
+	if successor, err := r.Store.Successor(r.Ctx); err != nil || successor != nil && !successor.Switching() {
 		return err // the standby's last report is from before it took over
 	}
-	saved, err := r.Store.Standby(r.ctx)
+	saved, err := r.Store.Standby(r.Ctx)
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 
 // addHeld notes the commands that were cut short on the manager, which may therefore differ from the nodes.
 func (r *inspection) addHeld() {
-	list, _ := r.Store.HeldCommands(r.ctx) // Other checks report a state that cannot be read.
+	list, _ := r.Store.HeldCommands(r.Ctx) // Other checks report a state that cannot be read.
 	for _, h := range list {
 		if !held.IsRunning(&h) {
 			r.Own = append(r.Own, condition.Condition{

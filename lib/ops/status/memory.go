@@ -24,7 +24,7 @@ func (r *inspection) suggestBySite(own *site.Report, nodes []nodestatus.Row) err
 	if crowded == nil || len(nodes) == 0 {
 		return nil
 	}
-	setup, err := r.Store.Balancing(r.ctx)
+	setup, err := r.Store.Balancing(r.Ctx)
 	if slices.ContainsFunc(setup.Policies, func(p lb.Policy) bool { return p.Check.Kind.Web() && p.Scheduler != lb.BySite }) {
 		hint := "iwx-lb edit web --scheduler site"
 		if setup.Engine != "haproxy" {

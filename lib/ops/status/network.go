@@ -49,23 +49,23 @@ func (r *inspection) reportNetwork() error {
 
 // reportZones reports records that disagree with the cluster, and stale secondaries.
 func (r *inspection) reportZones() {
-	found, err := dnsops.Review(r.ctx, r.Server)
+	found, err := dnsops.Review(r.Ctx, r.Server)
 	if err != nil {
 		r.add(condition.KindZones, "unknown", condition.Unknown, fault.Message(err), "iwx-dns check")
 	}
-	r.Own = slices.Concat(r.Own, dnsops.Conditions(found), dnsops.Secondaries(r.ctx, r.Server))
+	r.Own = slices.Concat(r.Own, dnsops.Conditions(found), dnsops.Secondaries(r.Ctx, r.Server))
 }
 
 // missingAddress says if the quorum IP or the manager's own address has left its interface, and what to do about it.
 func (r *inspection) missingAddress() (detail, hint string) {
-	if successor, _ := r.Store.Successor(r.ctx); successor != nil { // It has given up the quorum IP on purpose.
+	if successor, _ := r.Store.Successor(r.Ctx); successor != nil { // It has given up the quorum IP on purpose.
 		return "", ""
 	}
 	const restore = "restore it in the system's network configuration; see ip -brief address"
 	switch quorum, own := r.Identity.Manager.Addr(), r.Identity.Address; {
 	case host.LacksAddress(quorum):
 		hint = restore + "\nto use another one: iwx-cluster-setup quorum-ip NEW"
-		if standby, err := r.Store.Standby(r.ctx); err == nil && standby.Quorum {
+		if standby, err := r.Store.Standby(r.Ctx); err == nil && standby.Quorum {
 			hint = "iwx-queued adds it unless another server is the manager: journalctl -u iwx-queued"
 		}
 		return "the quorum IP " + quorum.String() + " is not on any interface of this server", hint

@@ -23,14 +23,14 @@ const (
 
 // reportFiles reports sites and mailboxes that are missing, and the state of the snapshots.
 func (r *inspection) reportFiles() error {
-	ctx, cancel := context.WithTimeout(r.ctx, askLimit)
+	ctx, cancel := context.WithTimeout(r.Ctx, askLimit)
 	defer cancel()
 	if lost, err := snapshot.LostSites(ctx, r.Server); err != nil {
 		r.add(condition.KindFiles, "unknown", condition.Unknown, fault.Message(err), "")
 	} else if len(lost) > 0 {
 		r.add(condition.KindFiles, "missing", condition.Failed, LostFiles(lost), "restore them: iwx-backup restore --all")
 	}
-	last, err := r.Store.LastSnapshot(r.ctx, r.Config.Backup.Repository)
+	last, err := r.Store.LastSnapshot(r.Ctx, r.Config.Backup.Repository)
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func (r *inspection) reportFiles() error {
 		r.note(condition.KindRepository, "not set", "sites and mailboxes are not backed up; see iwx-backup(7)")
 		return nil
 	}
-	if since, err := r.Store.MailLost(r.ctx); err != nil {
+	if since, err := r.Store.MailLost(r.Ctx); err != nil {
 		return err
 	} else if !since.IsZero() {
 		r.add(condition.KindFiles, "missing", condition.Failed, LostMail, LostMailHint)
@@ -77,7 +77,7 @@ func (r *inspection) reportSnapshot(last state.Snapshot) {
 
 // reportVerification reports what iwx-backup verify has found, or that it no longer runs.
 func (r *inspection) reportVerification(last state.Snapshot) error {
-	list, err := r.Store.Verifications(r.ctx, last.Repository)
+	list, err := r.Store.Verifications(r.Ctx, last.Repository)
 	if err != nil || len(list) == 0 {
 		return err
 	}
@@ -111,7 +111,7 @@ func (r *inspection) reportVerification(last state.Snapshot) error {
 // else from the start of the first one, else from the setup or the last change of the settings.
 func (r *inspection) isSnapshotLate(last state.Snapshot) bool {
 	now := r.Now()
-	if began, err := r.Store.EpochBegan(r.ctx); err == nil && wait.SurelyLater(began, last.At, now) && !last.At.IsZero() {
+	if began, err := r.Store.EpochBegan(r.Ctx); err == nil && wait.SurelyLater(began, last.At, now) && !last.At.IsZero() {
 		last.At = began // after a takeover, last is as old as the backup
 	}
 	switch {

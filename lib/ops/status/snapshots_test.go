@@ -25,7 +25,7 @@ func TestSnapshotDue(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close()
-	h := &inspection{ctx: c, Host: setup.Wrap(c, &local.Server{Caller: local.CallerOf(c), Store: store, Paths: host.At(t.TempDir()), Identity: &cluster.Identity{SetupAt: at(0)}})}
+	h := &inspection{Host: setup.Wrap(c, &local.Server{Caller: local.CallerOf(c), Store: store, Paths: host.At(t.TempDir()), Identity: &cluster.Identity{SetupAt: at(0)}})}
 	due := func(what string, last state.Snapshot, want time.Time) {
 		t.Helper()
 		for _, now = range []time.Time{want, want.Add(time.Second)} {

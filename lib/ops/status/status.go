@@ -67,12 +67,11 @@ type Status struct {
 type inspection struct {
 	*setup.Host
 	Status
-	ctx context.Context
 }
 
 // Inspect checks a server that is set up. It reloads server.Config.
 func Inspect(ctx context.Context, server *local.Server) (*Status, error) {
-	r := &inspection{Host: setup.Wrap(ctx, server), ctx: ctx}
+	r := &inspection{Host: setup.Wrap(ctx, server)}
 	return &r.Status, r.collect()
 }
 
@@ -105,7 +104,7 @@ func (r *inspection) addHere(list []condition.Condition) {
 // collect fills in the status.
 func (r *inspection) collect() error {
 	// The daemon, and the settings that it would start with.
-	queued := local.QueueDaemon(r.Paths)
+	queued := r.QueueDaemon()
 	switch {
 	case !queued.Runs():
 		r.add(condition.KindDaemon, "not running", condition.Failed, "", queued.Hint())
@@ -114,7 +113,7 @@ func (r *inspection) collect() error {
 	default:
 		r.add(condition.KindDaemon, "running", condition.OK, "", "")
 	}
-	config, err := conf.Load(r.ctx, r.Paths.Config)
+	config, err := conf.Load(r.Ctx, r.Paths.Config)
 	if err == nil {
 		r.Config = config
 	} else {
@@ -155,11 +154,11 @@ func (r *inspection) collect() error {
 	}
 
 	// Messages to the administrators.
-	memories, err := r.Store.Alerts(r.ctx)
+	memories, err := r.Store.Alerts(r.Ctx)
 	if err != nil {
 		return err
 	}
-	silences, err := r.Store.Silences(r.ctx, r.Now())
+	silences, err := r.Store.Silences(r.Ctx, r.Now())
 	if err != nil {
 		return err
 	}
@@ -169,13 +168,13 @@ func (r *inspection) collect() error {
 	if cert, err := r.Keys.Certificate(); err == nil {
 		r.Expires = cert.Leaf.NotAfter
 	}
-	saved, err := r.Store.Profile().Load(r.ctx)
+	saved, err := r.Store.Profile().Load(r.Ctx)
 	if err != nil {
 		return err
 	}
 	r.Profile = saved.Latest()
 	r.reportExports(saved.Desired.Document)
-	rows, err := nodestatus.Collect(r.ctx, r.Server)
+	rows, err := nodestatus.Collect(r.Ctx, r.Server)
 	if err != nil {
 		return err
 	}
@@ -183,20 +182,20 @@ func (r *inspection) collect() error {
 		r.Position, r.Head = min(rows[0].Status.Done, rows[0].Last), rows[0].Last
 		r.askManager(rows[0].Conditions)
 		r.reportStandby()
-		r.addHere(lbclient.SelfTests(r.ctx, r.Server))
+		r.addHere(lbclient.SelfTests(r.Ctx, r.Server))
 		return nil
 	}
 	r.reportManager()
 	r.reportDatabases()
 	r.reportZones()
-	r.Own = append(r.Own, maintenance.Conditions(r.ctx, r.Server, rows)...)
+	r.Own = append(r.Own, maintenance.Conditions(r.Ctx, r.Server, rows)...)
 	if err := cmp.Or(r.reportCron(), r.reportNetwork()); err != nil {
 		return err
 	}
 	if err := r.reportFailover(rows); err != nil {
 		return err
 	}
-	own, err := nodestatus.OfManager(r.ctx, r.Server)
+	own, err := nodestatus.OfManager(r.Ctx, r.Server)
 	if err != nil {
 		return err
 	}
@@ -206,8 +205,8 @@ func (r *inspection) collect() error {
 	if err := r.suggestBySite(&notices, rows); err != nil {
 		return err
 	}
-	r.Own = append(r.Own, lbclient.SelfTests(r.ctx, r.Server)...)
-	last, err := r.Store.LastEntry(r.ctx)
+	r.Own = append(r.Own, lbclient.SelfTests(r.Ctx, r.Server)...)
+	last, err := r.Store.LastEntry(r.Ctx)
 	r.Position, r.Head, r.Nodes = last, last, rows
 	return err
 }
@@ -215,7 +214,7 @@ func (r *inspection) collect() error {
 // reportManager reports whether this manager answers, whether nodes store too many of its changes, whether another
 // manager has replaced it, and whether the quorum IP is moving.
 func (r *inspection) reportManager() {
-	ctx, cancel := context.WithTimeout(r.ctx, askLimit)
+	ctx, cancel := context.WithTimeout(r.Ctx, askLimit)
 	defer cancel()
 	if detail, hint := r.missingAddress(); detail != "" { // Whatever answers there is not this server.
 		r.add(condition.KindManager, "address missing", condition.Failed, detail, hint)
@@ -224,11 +223,11 @@ func (r *inspection) reportManager() {
 	} else {
 		r.add(condition.KindManager, "does not answer", condition.Failed, fault.Message(err), "journalctl -u iwx-queued -u iwx-api")
 	}
-	if size, err := r.Store.KeptByNodes(r.ctx); err == nil && size > state.MaxKept {
+	if size, err := r.Store.KeptByNodes(r.Ctx); err == nil && size > state.MaxKept {
 		r.add(condition.KindChanges, "large", condition.Warning, fmt.Sprintf("the manager's state is so large that each node stores up to %s of changes, which exceeds %s", human.Size(size), human.Size(state.MaxKept)),
 			"make sure /var/lib/iwx has enough space on all nodes; move some sites or zones to another cluster")
 	}
-	if successor, err := r.Store.Successor(r.ctx); err == nil && successor != nil {
+	if successor, err := r.Store.Successor(r.Ctx); err == nil && successor != nil {
 		state, severity := "replaced", condition.Failed
 		if successor.Switching() {
 			state, severity = "handing over", condition.Warning
@@ -249,9 +248,9 @@ func (r *inspection) reportManager() {
 // to r. The result replaces the condition of the manager that the daemon has saved. But a saved refusal stays
 // if the manager accepts this request: it accepts a copied server until the original connects.
 func (r *inspection) askManager(own []condition.Condition) {
-	ctx, cancel := context.WithTimeout(r.ctx, askLimit)
+	ctx, cancel := context.WithTimeout(r.Ctx, askLimit)
 	defer cancel()
-	contact, err := r.Store.Contact(r.ctx)
+	contact, err := r.Store.Contact(r.Ctx)
 	if err != nil {
 		contact = &state.Contact{}
 	}
