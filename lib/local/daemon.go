@@ -21,11 +21,6 @@ type Daemon struct {
 	Start string // the command that starts it
 }
 
-// QueueDaemon returns iwx-queued on the server of paths.
-func QueueDaemon(paths host.Paths) Daemon {
-	return newDaemon(paths, paths.Run, "iwx-queued", "systemctl start iwx-queued")
-}
-
 // newDaemon returns the daemon with the run directory dir and the command name. booted is the command that
 // starts it under systemd.
 func newDaemon(paths host.Paths, dir, name, booted string) Daemon {

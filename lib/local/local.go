@@ -205,7 +205,9 @@ func (s *Server) PokeBalance() {
 }
 
 // QueueDaemon returns iwx-queued on this server.
-func (s *Server) QueueDaemon() Daemon { return QueueDaemon(s.Paths) }
+func (s *Server) QueueDaemon() Daemon {
+	return newDaemon(s.Paths, s.Run, "iwx-queued", "systemctl start iwx-queued")
+}
 
 // Balancer returns iwx-lb daemon on this server.
 func (s *Server) Balancer() Daemon {

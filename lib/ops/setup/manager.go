@@ -185,6 +185,6 @@ func (here *Host) AwaitAPI(manager netip.AddrPort) error {
 // PrintStart prints how to start the daemon if systemd does not do it.
 func (here *Host) PrintStart() {
 	if !here.HasSystemd() {
-		here.Notef("start the daemon manually: %s", local.QueueDaemon(here.Paths).Start)
+		here.Notef("start the daemon manually: %s", here.QueueDaemon().Start)
 	}
 }

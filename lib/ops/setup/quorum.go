@@ -14,7 +14,6 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/desired"
 	"iwx/lib/lb/vip"
-	"iwx/lib/local"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -166,8 +165,8 @@ func (here *Host) checkNewQuorumIP(to netip.AddrPort) error {
 	case addr == id.Address:
 		return fault.Hint(fault.New(fault.Usage, "%s is this server's own address; the quorum IP must be able to move to another machine if this one fails", addr),
 			"choose an unused address; unless iwx manages the quorum IP, add it first: ip address add IP/24 dev INTERFACE")
-	case !local.QueueDaemon(here.Paths).Runs():
-		return fault.Hint(fault.New(fault.Busy, "iwx-queued is not running here, so the manager would not answer at %s", addr), "%s", local.QueueDaemon(here.Paths).Hint())
+	case !here.QueueDaemon().Runs():
+		return fault.Hint(fault.New(fault.Busy, "iwx-queued is not running here, so the manager would not answer at %s", addr), "%s", here.QueueDaemon().Hint())
 	}
 	members, err := here.Store.Members(here.Ctx)
 	if err != nil {
