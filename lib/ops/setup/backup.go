@@ -18,6 +18,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/suite"
 	"iwx/lib/sys/wait"
 )
@@ -29,44 +30,44 @@ const (
 	BackupConfig = "iwx.toml"
 	BackupKeys   = "pki"
 
-	backupRedis     = "redis_login"
-	backupEAB       = "eab"
 	BackupLogin     = "restic"
-	backupDatabase  = "database"
-	backupTransfer  = "transfer_key"
-	backupCeph      = "ceph_key"
-	backupCephNode  = "ceph_node_key"
 	backupHostKeys  = "ssh"
 	BackupTemplates = "templates"
 )
 
+// passwordFile has a file's name in a backup, and its path in the settings.
+type passwordFile struct{ name, path string }
+
+func passwordFilesOf(c *conf.Config) []passwordFile {
+	return []passwordFile{
+		{"redis_login", c.PHP.RedisLogin},
+		{"eab", c.ACME.EAB},
+		{BackupLogin, c.Backup.Environment},
+		{"database", c.Database.Login},
+		{"transfer_key", c.DNS.TransferKey},
+		{"ceph_key", c.Storage.CephKey},
+		{"ceph_node_key", c.Storage.CephNodeKey},
+	}
+}
+
 // PasswordFiles returns the names in a backup of the files that the settings name.
 func PasswordFiles() []string {
-	return []string{backupRedis, backupEAB, BackupLogin, backupDatabase, backupTransfer, backupCeph, backupCephNode}
+	return lists.Map(passwordFilesOf(&conf.Config{}), func(f passwordFile) string { return f.name })
 }
 
 // PathOf returns where a file of a backup belongs on this server, by its name in the backup: a password file
 // that here.Config names, or a template. It returns "" for other names, and the root directory if the setting
 // is empty.
 func (here *Host) PathOf(name string) string {
-	switch dir, base := path.Split(name); {
-	case name == backupRedis:
-		return filepath.Join("/", here.Root, here.Config.PHP.RedisLogin)
-	case name == backupEAB:
-		return filepath.Join("/", here.Root, here.Config.ACME.EAB)
-	case name == BackupLogin:
-		return filepath.Join("/", here.Root, here.Config.Backup.Environment)
-	case name == backupDatabase:
-		return filepath.Join("/", here.Root, here.Config.Database.Login)
-	case name == backupTransfer:
-		return filepath.Join("/", here.Root, here.Config.DNS.TransferKey)
-	case name == backupCeph:
-		return filepath.Join("/", here.Root, here.Config.Storage.CephKey)
-	case name == backupCephNode:
-		return filepath.Join("/", here.Root, here.Config.Storage.CephNodeKey)
-	case dir == backupHostKeys+"/":
+	for _, f := range passwordFilesOf(&here.Config) {
+		if f.name == name {
+			return filepath.Join("/", here.Root, f.path)
+		}
+	}
+	switch dir, base := path.Split(name); dir {
+	case backupHostKeys + "/":
 		return filepath.Join(sftp.InheritedDir(here.Root), base)
-	case dir == BackupTemplates+"/":
+	case BackupTemplates + "/":
 		return filepath.Join(here.Templates, base)
 	}
 	return ""
