@@ -139,7 +139,7 @@ func (here *Host) ReadFacts(address, quorum netip.Addr) (err error) {
 func Open(ctx context.Context, server *local.Server) (*Host, error) {
 	here := Wrap(ctx, server)
 	server.Cleanup(func() { here.Close(); here.lockFile.Close() })
-	if _, err := os.Lstat(here.State); errors.Is(err, fs.ErrNotExist) {
+	if IsMissing(here.State) {
 		return here, nil
 	}
 	here.Begun = true

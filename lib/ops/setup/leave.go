@@ -113,8 +113,7 @@ func (d *Departure) Leave(ctx context.Context) error {
 	none := converge.Document{}.Revision()
 	err = wait.Until(ctx, leaveTries().Failed, func() (bool, error) {
 		d.Keeper.Receive(&none)
-		d.Keeper.Once(ctx)
-		status := d.Keeper.Status()
+		status := d.Keeper.Once(ctx)
 		if ctx.Err() != nil || status.Desired == none.Version && status.Current() {
 			return true, ctx.Err()
 		}
