@@ -3,7 +3,6 @@ package takeover
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -57,10 +56,7 @@ func (p *promotion) updateMail() error {
 	if err == nil {
 		err = atomicfile.SyncFileSystem(root)
 	}
-	if err != nil {
-		return fault.Hint(fmt.Errorf("mailboxes: %w", err), "check the free space: df %s\nthen: iwx-standby promote", root)
-	}
-	return nil
+	return fault.Hint(fault.Wrap(err, "mailboxes"), "check the free space: df %s\nthen: iwx-standby promote", root)
 }
 
 // dropEmptyMessages removes the recent messages that a power cut has emptied during a run of the mirror. They would

@@ -114,6 +114,11 @@ func (s *survey) needs() (list []need) {
 	fromPreflight := func(name, without string) {
 		list = append(list, need{name: name, without: without, check: func(ctx context.Context) (bool, string) { return passes(ctx, s.asManager(ctx).Probes(), name) }})
 	}
+	mailPart := func(name string, part mailserver.Part, packages, without string) {
+		list = append(list, need{name: name, without: without, check: func(ctx context.Context) (bool, string) {
+			return mailserver.Has(ctx, s.Root, part), install + packages
+		}})
+	}
 	if ownShares(config) != nil {
 		fromPreflight(prereq.NameNFSServer, "the nodes would have no site files")
 	}
@@ -127,25 +132,13 @@ func (s *survey) needs() (list []need) {
 		list = append(list, need{name: preflight.NameListeners, without: "another program would block a port that HAProxy needs", check: s.listeners, remote: true})
 	}
 	if uses(func(c *desired.Cluster) bool { return c.Mail.Revision != "" }) {
-		for _, part := range []struct {
-			name         string
-			part         mailserver.Part
-			fix, without string
-		}{
-			{"lmtp", mailserver.LMTP, install + "dovecot", "no mail would be delivered"},
-			{"sieve", mailserver.Filters, install + "dovecot", "mail filters and vacation replies would stop"},
-			{"rspamd", mailserver.Signer, install + "rspamd", "mail would be neither signed nor checked for spam"},
-			{"postsrsd", mailserver.Rewriter, install + "postsrsd", "forwarded mail would fail SPF checks"},
-		} {
-			list = append(list, need{name: part.name, without: part.without, check: func(ctx context.Context) (bool, string) {
-				return mailserver.Has(ctx, s.Root, part.part), part.fix
-			}})
-		}
+		mailPart("lmtp", mailserver.LMTP, "dovecot", "no mail would be delivered")
+		mailPart("sieve", mailserver.Filters, "dovecot", "mail filters and vacation replies would stop")
+		mailPart("rspamd", mailserver.Signer, "rspamd", "mail would be neither signed nor checked for spam")
+		mailPart("postsrsd", mailserver.Rewriter, "postsrsd", "forwarded mail would fail SPF checks")
 	}
 	if uses(func(c *desired.Cluster) bool { return c.Mail.LogsIn }) {
-		list = append(list, need{name: "sasl", without: "the smart host would accept no mail", check: func(ctx context.Context) (bool, string) {
-			return mailserver.Has(ctx, s.Root, mailserver.SASL), install + "sasl"
-		}})
+		mailPart("sasl", mailserver.SASL, "sasl", "the smart host would accept no mail")
 	}
 	if config.Database.Server != "" {
 		program("mariadb", "mariadb-client", "databases could be neither created nor dumped")

@@ -435,7 +435,7 @@ func (p *promotion) prepare() error {
 		Name: u.identity.Name, Address: u.identity.Address, Epoch: epoch, Replaced: p.Now(), Fence: p.managerSettings().Standby.Fence,
 		Since: p.known.Mirror.LastFullCopy.Add(-stranded.Margin), Planned: p.known.switches() || p.known.Phase == Released,
 	}
-	if err := u.adoptState(p.Host, p.Identity.NodeID, standby.Files(filepath.Join("/", p.Root, u.config.Standby.Directory), mailserver.Mailboxes)); err != nil {
+	if err := u.adoptState(p.Host, p.Identity.NodeID, standby.Files(mirrorDir(p.Server), mailserver.Mailboxes)); err != nil {
 		return err
 	}
 	if err := errors.Join(u.store.ForgetProblems(p.Ctx), log.add(p.Ctx, u.store, p.Now())); err != nil {

@@ -193,7 +193,7 @@ func (p *promotion) beginReplica() {
 // result's field failed, since the promotion goes on.
 func (p *promotion) promoteReplica() *databases {
 	defer p.AnnounceIfSlow("wait for the replica to apply the changes it has received")()
-	mirror, _ := standby.ReadState(filepath.Join("/", p.Root, p.Config.Standby.Directory)) // without it, all dumps count as later
+	mirror, _ := standby.ReadState(mirrorDir(p.Server)) // without it, all dumps count as later
 	d := &databases{Host: p.Host, current: mirror.Replica, later: map[string]bool{}}
 	p.beginReplica()
 	wasReplica, err := p.promoted()
@@ -318,10 +318,7 @@ func (d *databases) reportDatabases(sites []*site.Database) {
 	if len(lost) == 0 {
 		return
 	}
-	names := make([]string, len(lost))
-	for i, s := range lost {
-		names[i] = s.Site.Domain
-	}
+	names := lists.Map(lost, func(s *site.Database) string { return s.Site.Domain })
 	d.Warnf("these sites are missing their database: %s", human.JoinAtMost(names, 10))
 	if err != nil {
 		d.Notef("%s", fault.Message(err))

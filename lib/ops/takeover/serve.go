@@ -3,7 +3,6 @@ package takeover
 import (
 	"context"
 	"fmt"
-	"net/netip"
 	"os"
 	"slices"
 	"sync"
@@ -143,12 +142,8 @@ func (p *promotion) holdClients(balancing *lb.Setup) (release func()) {
 	if !balances(balancing) {
 		return func() {}
 	}
-	var addresses []netip.Addr
-	for _, v := range balancing.VIPs {
-		addresses = append(addresses, v.Addr)
-	}
 	const ssh = 22
-	_ = vip.Hold(p.Ctx, command.Run, addresses, freeLimit+engineLimit, ssh) // without nft(8), they are refused
+	_ = vip.Hold(p.Ctx, command.Run, balancing.Addrs(), freeLimit+engineLimit, ssh) // without nft(8), they are refused
 	return sync.OnceFunc(func() {
 		defer p.AnnounceIfSlow("wait for the load balancer")()
 		p.awaitPool(engineLimit, 1)

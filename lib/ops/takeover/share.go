@@ -32,10 +32,8 @@ func (p *promotion) takeShares() error {
 	}
 	p.Config = config
 	p.beginReplica()
-	directory := filepath.Join("/", p.Root, config.Standby.Directory)
-	var shares []string
+	shares := ownShares(&config)
 	if config.Storage.Server == "" {
-		shares = config.Storage.Paths()
 		if err := p.unmountShares(p.Ctx); err != nil {
 			return err
 		}
@@ -47,7 +45,7 @@ func (p *promotion) takeShares() error {
 	}
 	var mounts []string
 	for _, share := range shares {
-		files := standby.Files(directory, share)
+		files := standby.Files(mirrorDir(p.Server), share)
 		if err := os.MkdirAll(files, 0o755); err != nil { // it is missing if the mirror never ran; else its mode stays
 			return err
 		}
@@ -192,7 +190,7 @@ func (p *promotion) moveMirror(files, share string) error {
 	if err := atomicfile.MkdirAll(filepath.Dir(to), 0o755); err != nil {
 		return err
 	}
-	if err := os.Remove(to); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := atomicfile.Remove(to); err != nil {
 		return err
 	}
 	return os.Rename(files, to)

@@ -145,7 +145,7 @@ func (r *Role) GiveUp(ctx context.Context, successor *cluster.Successor) error {
 		vip.Release(ctx, command.Run)
 		// Drop, and do not refuse, connections that still arrive here: TCP repeats them to the new manager.
 		_ = r.delayClients(ctx, vip.Hold, shortDelay)
-		if err := systemd.DisableNow(ctx, "iwx-backup.timer"); err != nil {
+		if err := systemd.DisableNow(ctx, setup.BackupTimer); err != nil {
 			r.Log.Warn("cannot disable this server's backup timer", "error", err)
 		}
 	}

@@ -12,7 +12,6 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/daemon"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/sockets"
 )
 
@@ -79,7 +78,7 @@ func (r *Role) dropDelivered() {
 // controlMail runs an action on the mail servers. It does nothing in a cluster without mail, with --root, or without systemd.
 func (r *Role) controlMail(ctx context.Context, do func(context.Context) error) error {
 	revision, _, err := r.Server.Store.MailRevision(ctx)
-	if err != nil || revision == "" || r.Server.Sandboxed() || !host.SystemdRunning() {
+	if err != nil || revision == "" || !r.Server.HasSystemd() {
 		return err
 	}
 	return do(ctx)

@@ -219,10 +219,7 @@ func (r *Role) writeBackup(ctx context.Context, file string, patience time.Durat
 		}
 		return true, errors.New(cmp.Or(strings.Join(causes, "; "), err.Error()))
 	})
-	if err != nil {
-		return fault.Hint(fmt.Errorf("iwx-cluster-setup backup: %w", err), "on the manager: iwx-cluster-setup status; df -h %s", r.Server.Lib)
-	}
-	return nil
+	return fault.Hint(fault.Wrap(err, "iwx-cluster-setup backup"), "on the manager: iwx-cluster-setup status; df -h %s", r.Server.Lib)
 }
 
 // drainVisitors delays new connections, gives the open ones a moment to end, and then delays these too. It spares mail.
@@ -349,8 +346,8 @@ func (r *Role) clientAddresses(ctx context.Context) (addresses []netip.Addr, exc
 	if err != nil {
 		return nil, nil, err
 	}
-	const ssh, nfsd = 22, 2049
-	except = []uint16{ssh, nfsd}
+	const ssh = 22
+	except = []uint16{ssh, storage.Port}
 	for _, at := range r.Rules.CurrentIdentity().ManagerAddresses() {
 		addresses, except = append(addresses, at.Addr()), append(except, at.Port())
 	}
