@@ -177,8 +177,5 @@ func (r *runner) replay(ctx context.Context, node *nodestatus.Row, input []byte,
 		}
 		return a != nil, nil
 	})
-	if err != nil {
-		return nil, fault.Hint(err, "iwx-queue show %d", seq)
-	}
-	return a, nil
+	return a, fault.Hint(err, "iwx-queue show %d", seq)
 }
