@@ -172,6 +172,9 @@ func (z *Zone) Relative(name string) string {
 	return name
 }
 
+// Absolute undoes Relative.
+func (z *Zone) Absolute(name string) string { return fullName(name, z.Name) }
+
 // Lines returns a line such as "www.example.org A 192.0.2.1" for each record in some sets of the zone.
 func (z *Zone) Lines(sets []Set) (lines []string) {
 	for _, set := range sets {

@@ -13,11 +13,6 @@ import (
 	"iwx/lib/sys/lists"
 )
 
-// absolute returns the full form of a name in a zone.
-func absolute(name string, zone *dns.Zone) string {
-	return strings.TrimPrefix(name+"."+zone.Name, dns.Apex+".")
-}
-
 // elsewhere returns a warning if some of the names belong to sites in a zone, and do not lead to the cluster.
 func (z *Zones) elsewhere(zone *dns.Zone, names map[string]bool) (warnings []string) {
 	if len(zone.Sets) == 0 {
@@ -26,7 +21,7 @@ func (z *Zones) elsewhere(zone *dns.Zone, names map[string]bool) (warnings []str
 	sets, _ := zone.Compose(z.Defaults) // The caller has rendered the zone.
 	var records []string
 	for _, name := range zone.SiteNames() {
-		if names[absolute(name, zone)] {
+		if names[zone.Absolute(name)] {
 			records = append(records, zone.Elsewhere(z.Defaults, sets, name)...)
 		}
 	}
@@ -41,7 +36,7 @@ func (z *Zones) elsewhere(zone *dns.Zone, names map[string]bool) (warnings []str
 func (z *Zones) PointSites(zone *dns.Zone, names []string) (removed []string, err error) {
 	for _, name := range names {
 		if !slices.Contains(zone.SiteNames(), name) {
-			return nil, fault.Hint(fault.New(fault.Failed, "no site has the name %s", absolute(name, zone)), "iwx-site edit DOMAIN --alias %s", absolute(name, zone))
+			return nil, fault.Hint(fault.New(fault.Failed, "no site has the name %s", zone.Absolute(name)), "iwx-site edit DOMAIN --alias %s", zone.Absolute(name))
 		}
 	}
 	for _, name := range zone.SiteNames() {
@@ -54,7 +49,7 @@ func (z *Zones) PointSites(zone *dns.Zone, names []string) (removed []string, er
 			continue
 		}
 		if zone.IsMailHost(sets, name) && !hostsMail(zone) {
-			return nil, fault.Hint(fault.New(fault.Failed, "an MX record leads to %s, so mail would come here too, where it has no mailboxes", absolute(name, zone)),
+			return nil, fault.Hint(fault.New(fault.Failed, "an MX record leads to %s, so mail would come here too, where it has no mailboxes", zone.Absolute(name)),
 				"give the mail server a name of its own: iwx-dns add %[1]s mx A ADDRESS; iwx-dns edit %[1]s @ MX 10 mx\nor host the mail here: iwx-mail domain add %[1]s", zone.Name)
 		}
 		zone.Reset(name, "A", "AAAA", "CNAME", "HTTPS")
@@ -68,7 +63,7 @@ func StillAt(zone *dns.Zone, removed []string) (names []string) {
 	words := lists.Set(strings.Fields(strings.Join(removed, " ")))
 	for _, set := range zone.Sets {
 		if (set.Type == "A" || set.Type == "AAAA") && slices.ContainsFunc(set.Data, func(addr string) bool { return words[addr] }) {
-			names = append(names, absolute(set.Name, zone))
+			names = append(names, zone.Absolute(set.Name))
 		}
 	}
 	return slices.Compact(names)

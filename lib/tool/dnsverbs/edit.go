@@ -44,12 +44,8 @@ func parseRecord(zone, name, kind string, words []string) (r dns.Record, err err
 }
 
 // phrase returns "www.example.org A 192.0.2.10".
-func phrase(r dns.Record, zone string) string {
-	name := zone
-	if r.Name != dns.Apex {
-		name = r.Name + "." + zone
-	}
-	return strings.TrimSpace(name + " " + r.Type + " " + r.Data)
+func phrase(r dns.Record, zone *dns.Zone) string {
+	return strings.TrimSpace(zone.Absolute(r.Name) + " " + r.Type + " " + r.Data)
 }
 
 type addVerb struct {
@@ -146,7 +142,7 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 		if differs {
 			changed = append(changed, r)
 		} else {
-			c.Notef("%s is already up to date; nothing changed", phrase(r, zone.Name))
+			c.Notef("%s is already up to date; nothing changed", phrase(r, zone))
 		}
 	}
 	if len(changed) == 0 {
@@ -156,9 +152,9 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 		return err
 	}
 	for _, r := range changed {
-		c.Notef("%s %s", done, phrase(r, zone.Name))
+		c.Notef("%s %s", done, phrase(r, zone))
 	}
-	removed := z.Report(zone, before, lists.Map(changed, func(r dns.Record) string { return phrase(r, zone.Name) })...)
+	removed := z.Report(zone, before, lists.Map(changed, func(r dns.Record) string { return phrase(r, zone) })...)
 	addedSPF := done == "added" && slices.ContainsFunc(changed, func(r dns.Record) bool { return dns.IsSPF(r.Data) })
 	if addedSPF && slices.ContainsFunc(removed, func(line string) bool { return strings.Contains(line, ` TXT "v=spf1`) }) {
 		c.Warnf("a name can have only one SPF record, so yours replaces the generated one")
@@ -232,11 +228,11 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 	if err := dnsops.Save(c, z, zone, former); err != nil {
 		return err
 	}
-	c.Notef("deleted %s of %s", human.Count(n, "record", "records"), phrase(r, zone.Name))
-	z.Report(zone, before, phrase(r, zone.Name))
+	c.Notef("deleted %s of %s", human.Count(n, "record", "records"), phrase(r, zone))
+	z.Report(zone, before, phrase(r, zone))
 	isAddress := func(s dns.Set) bool { return s.Name == r.Name && (s.Type == "A" || s.Type == "AAAA") && !s.Custom }
 	if after, _ := zone.Compose(z.Defaults); slices.ContainsFunc(after, isAddress) && !slices.ContainsFunc(before, isAddress) {
-		c.Notef("%s belongs to a site, so it now points to the cluster", phrase(dns.Record{Key: dns.Key{Name: r.Name}}, zone.Name))
+		c.Notef("%s belongs to a site, so it now points to the cluster", zone.Absolute(r.Name))
 	}
 	return warnOfMistakes(c, z, zone, before, r)
 }
@@ -250,7 +246,7 @@ func warnOfMistakes(c *cli.Context, z *dnsops.Zones, zone *dns.Zone, before []dn
 		c.Notef("hint: iwx-dns list %s", zone.Name)
 	}
 	if err == nil && (changed.Type == "MX" || changed.Type == "NS" || changed.Type == "CNAME" && zone.Mail != nil || dns.IsSPF(changed.Data)) {
-		err = dnsops.Warn(c, z.Server, phrase(dns.Record{Key: dns.Key{Name: changed.Name}}, zone.Name))
+		err = dnsops.Warn(c, z.Server, zone.Absolute(changed.Name))
 	}
 	return err
 }
