@@ -45,8 +45,8 @@ func (z *Zone) compose(cluster *Defaults, generated []Set) []Set {
 	}
 	list = z.addNameServers(list, cluster)
 	for _, set := range z.Texts { // the challenges of a certificate authority
-		if i := slices.IndexFunc(list, func(o Set) bool { return o.Key() == set.Key() }); i >= 0 {
-			list[i].Data = slices.Concat(list[i].Data, set.Data)
+		if present := lookupSet(list, set.Key()); present != nil {
+			present.Data = slices.Concat(present.Data, set.Data)
 		} else if !hasOwnCNAME[set.Name] { // beside a CNAME it would make the zone invalid: let the challenge fail
 			list = append(list, set)
 		}
@@ -172,15 +172,13 @@ func (z *Zone) defaults(cluster *Defaults) ([]Set, error) {
 
 // delegates reports whether a name lies in a zone beneath this one.
 func (z *Zone) delegates(name string) bool {
-	return slices.ContainsFunc(z.Cuts, func(cut string) bool { return name == cut || strings.HasSuffix(name, "."+cut) })
+	return slices.ContainsFunc(z.Cuts, func(cut string) bool { return Within(name, cut) })
 }
 
 // sets collects sets.
 type sets struct{ list []Set }
 
-func (l *sets) has(key Key) bool {
-	return slices.ContainsFunc(l.list, func(s Set) bool { return s.Key() == key })
-}
+func (l *sets) has(key Key) bool { return lookupSet(l.list, key) != nil }
 
 // nameServers adds the NS records for zone at name, which is the apex or a delegation. They name the
 // configured name servers. If there are none, they name each server of the cluster as ns-SERVER in zone, and

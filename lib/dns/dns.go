@@ -105,7 +105,7 @@ type Defaults struct {
 // and aliases of all sites. A stored zone is needed if it is imported or named like a site. A name of a site
 // that lies in no zone gets a new one. Zones that the administrator keeps in BIND by hand are left out.
 func Needed(siteNames []string, stored []Zone, byHand []string) []Zone {
-	zones, isName := make(map[string]*Zone, len(siteNames)), lists.Set(siteNames)
+	zones, isName := make(Index, len(siteNames)), lists.Set(siteNames)
 	for i := range stored {
 		if z := stored[i]; z.Imported || isName[z.Name] {
 			if z.Kept && isName[z.Name] {
@@ -119,17 +119,17 @@ func Needed(siteNames []string, stored []Zone, byHand []string) []Zone {
 	sorted := slices.Clone(siteNames) // shortest first, so that a domain comes before its subdomains
 	slices.SortFunc(sorted, func(a, b string) int { return cmp.Compare(len(a), len(b)) })
 	for _, name := range sorted {
-		if parent := closest(name, zones); parent == "" {
+		if parent := zones.Of(name); parent == nil {
 			zones[name] = &Zone{Name: name}
-		} else if parent != name {
-			zones[parent].Hosts = append(zones[parent].Hosts, strings.TrimSuffix(name, "."+parent))
+		} else if parent.Name != name {
+			parent.Hosts = append(parent.Hosts, parent.Relative(name))
 		}
 	}
 
 	// A zone delegates those beneath it.
 	for name := range zones {
-		if parent := closest(parentName(name), zones); parent != "" {
-			zones[parent].Cuts = append(zones[parent].Cuts, strings.TrimSuffix(name, "."+parent))
+		if parent := zones.Of(parentName(name)); parent != nil {
+			parent.Cuts = append(parent.Cuts, parent.Relative(name))
 		}
 	}
 	list := slices.Grow([]Zone(nil), len(zones))
@@ -198,11 +198,8 @@ func IndexOf(zones []Zone) Index {
 }
 
 // Of returns the zone in which a name lies, or nil.
-func (x Index) Of(name string) *Zone { return x[closest(name, x)] }
-
-// closest returns the zone that a name lies in, "" if there is none.
-func closest(name string, zones map[string]*Zone) string {
-	return host.Closest(name, func(zone string) bool { return zones[zone] != nil })
+func (x Index) Of(name string) *Zone {
+	return x[host.Closest(name, func(zone string) bool { return x[zone] != nil })]
 }
 
 // parentName returns a name without its first label.

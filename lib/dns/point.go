@@ -72,6 +72,6 @@ func (z *Zone) LeadsHere(cluster *Defaults, name string) bool {
 func (z *Zone) CanHold(cluster *Defaults, full string) bool {
 	sets, _ := z.Compose(cluster) // The change of the zone reports an error.
 	contents := contentsOf(z.Name, sets)
-	name, _ := relativeName(full, z.Name)
+	name := z.Relative(full)
 	return name == Apex || !contents.delegated(name) && contents.at[name]["NS"] == nil && contents.at[name]["CNAME"] == nil
 }
