@@ -1,7 +1,6 @@
 package dns
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -176,14 +175,8 @@ func (z *Zone) Check(cluster *Defaults, before []Set) error {
 	if err != nil {
 		return err
 	}
-	var faults []error
-	for _, p := range newProblems(z.Name, before, after) {
-		if p.Severity >= Useless {
-			faults = append(faults, p.Err)
-		}
-	}
-	if len(faults) > 0 {
-		return errors.Join(faults...)
+	if err := errorOf(newProblems(z.Name, before, after), Useless); err != nil {
+		return err
 	}
 	_, err = Render(z, cluster)
 	return err

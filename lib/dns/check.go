@@ -1,6 +1,7 @@
 package dns
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -27,6 +28,17 @@ type Problem struct {
 	Key
 	Severity
 	Err error
+}
+
+// errorOf joins the problems that have at least a given severity. It returns nil if there are none.
+func errorOf(problems []Problem, least Severity) error {
+	var severe []error
+	for _, p := range problems {
+		if p.Severity >= least {
+			severe = append(severe, p.Err)
+		}
+	}
+	return errors.Join(severe...)
 }
 
 // contents has the sets of a zone by name and type.

@@ -1,7 +1,6 @@
 package dns
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 
@@ -29,14 +28,8 @@ func Render(z *Zone, cluster *Defaults) (func(serial uint32) string, error) {
 		return nil, err
 	}
 	cluster.Managers.follow(z.Name, list)
-	var wrong []error
-	for _, p := range Problems(z.Name, list) {
-		if p.Severity == Invalid {
-			wrong = append(wrong, p.Err)
-		}
-	}
-	if len(wrong) > 0 {
-		return nil, errors.Join(wrong...)
+	if err := errorOf(Problems(z.Name, list), Invalid); err != nil {
+		return nil, err
 	}
 
 	// The SOA record has the mailbox of the hostmaster as a name.
