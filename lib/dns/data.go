@@ -21,13 +21,12 @@ import (
 type field int
 
 const (
-	plain   field = iota // a number, an address, an algorithm
+	plain   field = iota // a number, an address, an algorithm, base64 or hexadecimal digits
 	name                 // of a host or zone
 	gateway              // a name or an address
 	text                 // a string of any bytes, RFC 1035 §3.3
 	octets               // any bytes, without a limit of its own
 	param                // KEY or KEY=VALUE, RFC 9460 §2.1
-	digits               // base64 or hexadecimal digits, in any number of words
 )
 
 // fieldsOf returns the kinds of the fields in the data of a record type, in their order in zone files. The
@@ -62,8 +61,6 @@ func fieldsOf(kind string) (list []field) {
 			list = append(list, text)
 		case tag == "pairs":
 			list = append(list, param)
-		case strings.Contains(tag, "hex"), strings.Contains(tag, "base"):
-			list = append(list, digits)
 		default:
 			list = append(list, plain)
 		}
