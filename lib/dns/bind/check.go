@@ -138,10 +138,9 @@ func (s *Server) Unserved(ctx context.Context, want *Primary) (Refused, error) {
 	// Collect the files of the zones for which named has no answer, and have them checked.
 	texts := map[string]string{}
 	for _, z := range want.Zones {
-		var notServed *unserved
 		if _, err := c.serial(ctx, z.Name); err == nil {
 			continue
-		} else if !errors.As(err, &notServed) {
+		} else if !isUnserved(err) {
 			return nil, err
 		}
 		text, err := atomicfile.ReadText(s.zoneFile(z.Name))

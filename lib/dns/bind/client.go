@@ -69,6 +69,8 @@ func (e *unserved) Error() string {
 	return fmt.Sprintf("the query for zone %s returned %s", e.zone, dns.RcodeToString[e.code])
 }
 
+func isUnserved(err error) bool { return errors.As(err, new(*unserved)) }
+
 // query asks for the records of a name and type, without recursion.
 func (c *dnsConn) query(ctx context.Context, name string, kind uint16) (*dns.Msg, error) {
 	ask := new(dns.Msg)
@@ -163,16 +165,15 @@ func (s *Server) unanswered(err error) error {
 // retry at once: after a refusal, named would wait for a minute, and twice as long each time. If the time
 // runs out, it queries the manager to report which side is at fault.
 func (s *Server) AwaitCatalog(ctx context.Context, want *Secondary) error {
-	var notServed *unserved
 	err := retryUntil(ctx, s.catalogWait, func() error {
 		err := s.queryCatalog(ctx, want.Key)
-		if errors.As(err, &notServed) {
+		if isUnserved(err) {
 			_, failed := s.ask(ctx, "refresh", Catalog)
 			return errors.Join(err, failed)
 		}
 		return err
 	})
-	if err == nil || !errors.As(err, &notServed) {
+	if !isUnserved(err) {
 		return s.unanswered(err)
 	}
 	manager, refused := s.upstream(ctx, want)
@@ -215,15 +216,14 @@ func (s *Server) Behind(ctx context.Context, want *Secondary) (zones []string, e
 	slices.Sort(served)
 	for _, zone := range slices.Insert(served, 0, Catalog) {
 		newest, err := manager.serial(ctx, zone)
-		var notServed *unserved
-		if errors.As(err, &notServed) {
+		if isUnserved(err) {
 			continue // only the manager can fix it
 		}
 		if err != nil {
 			return nil, err
 		}
 		have, err := here.serial(ctx, zone)
-		if errors.As(err, &notServed) || err == nil && serialBefore(have, newest) {
+		if isUnserved(err) || err == nil && serialBefore(have, newest) {
 			zones = append(zones, zone)
 		} else if err != nil {
 			return nil, err

@@ -113,10 +113,7 @@ func (s *Server) Start(ctx context.Context) (started bool, err error) {
 	if err != nil {
 		return started, fault.Hint(fmt.Errorf("cannot start named: %w", err), "journalctl -u %s", Unit)
 	}
-	return started, retryUntil(ctx, startLimit, func() error {
-		_, err := s.ask(ctx, "status")
-		return err
-	})
+	return started, s.keepAsking(ctx, startLimit, "status")
 }
 
 // load makes named load the files that a plan has written, and waits until it serves them.
@@ -141,7 +138,7 @@ func (s *Server) load(ctx context.Context, p *fileChanges) (err error) {
 			}
 		}
 		for _, name := range p.changed {
-			if err := s.reloadZone(ctx, name); err != nil {
+			if err := s.keepAsking(ctx, loadLimit, "reload", name); err != nil {
 				return err
 			}
 		}
@@ -156,7 +153,7 @@ func (s *Server) load(ctx context.Context, p *fileChanges) (err error) {
 	if !p.catalog || started {
 		return nil
 	}
-	if err := s.reloadZone(ctx, Catalog); err != nil {
+	if err := s.keepAsking(ctx, loadLimit, "reload", Catalog); err != nil {
 		return err
 	}
 	// A node whose transfer is refused after a notify does not ask again by itself.
@@ -189,7 +186,7 @@ func (s *Server) awaitZones(ctx context.Context, p *fileChanges) error {
 				if err == nil && current == serial {
 					return nil
 				}
-				if notServed := (*unserved)(nil); err != nil && !errors.As(err, &notServed) {
+				if err != nil && !isUnserved(err) {
 					dnsErr = err
 				} else if waited() < patience {
 					return fmt.Errorf("named is not serving the zone %s yet", w.zone)
@@ -217,9 +214,10 @@ func (s *Server) awaitZones(ctx context.Context, p *fileChanges) error {
 	return nil
 }
 
-func (s *Server) reloadZone(ctx context.Context, name string) error {
-	return retryUntil(ctx, loadLimit, func() error {
-		_, err := s.ask(ctx, "reload", name)
+// keepAsking sends named a command until it succeeds or limit is over.
+func (s *Server) keepAsking(ctx context.Context, limit time.Duration, words ...string) error {
+	return retryUntil(ctx, limit, func() error {
+		_, err := s.ask(ctx, words...)
 		return err
 	})
 }
