@@ -10,8 +10,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/input"
 )
 
 // typeOf reads a type in either case, by its name or as "TYPE65280" (RFC 3597 §5), and returns its name.
@@ -65,7 +65,7 @@ func ParseTTL(text string) (uint32, error) {
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
 		var d time.Duration
-		d, err = conf.ParseDuration(text)
+		d, err = input.Duration(text)
 		n = int64(d / time.Second)
 		if d%time.Second != 0 {
 			n = -1

@@ -123,12 +123,12 @@ func (k Key) set(value any) (wrong string) {
 		if !ok {
 			return `expected a quoted duration such as "5m", not ` + describe(value)
 		}
-		d, err := ParseDuration(text)
+		d, err := input.Duration(text)
 		if err != nil {
 			return err.Error()
 		}
-		least, _ := ParseDuration(k.tag.Get("min"))
-		most, _ := ParseDuration(k.tag.Get("max"))
+		least, _ := input.Duration(k.tag.Get("min"))
+		most, _ := input.Duration(k.tag.Get("max"))
 		if d < least || d > most {
 			return fmt.Sprintf("%s is out of range %s", text, k.Range)
 		}
@@ -181,9 +181,6 @@ func describe(value any) string {
 	}
 	return "a list"
 }
-
-// ParseDuration reads a duration, as input.Duration does.
-func ParseDuration(text string) (time.Duration, error) { return input.Duration(text) }
 
 // DefaultFile returns the settings file as setup writes it: every key with its
 // description and its default, commented out, so that a default improved by a
