@@ -55,26 +55,31 @@ func Values(c Config) map[string]any {
 	return values
 }
 
-// literal checks a value as it is typed on a command line, and returns it in TOML. The items of a list are
-// separated by commas or spaces.
-func (k Key) literal(text string) (string, error) {
-	var value any = text
+// value converts a text, as it is typed on a command line, to the key's type. The items of a list are separated by
+// commas or spaces. A text that does not fit the type is returned unchanged, for set to refuse.
+func (k Key) value(text string) any {
 	switch k.Type {
 	case "boolean":
 		if text == "true" || text == "false" {
-			value = text == "true"
+			return text == "true"
 		}
 	case "integer":
 		if n, err := strconv.ParseInt(text, 10, 64); err == nil {
-			value = n
+			return n
 		}
 	case "list":
 		list := []any{}
 		for _, item := range strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(", \t\n[]\"", r) }) {
 			list = append(list, item)
 		}
-		value = list
+		return list
 	}
+	return text
+}
+
+// literal checks a value as it is typed on a command line, and returns it in TOML.
+func (k Key) literal(text string) (string, error) {
+	value := k.value(text)
 	wrong := k.set(value)
 	if !utf8.ValidString(text) {
 		wrong = "the value is not valid UTF-8"

@@ -31,17 +31,7 @@ func oneOfEach() Config { return Config{Storage: Storage{Shares: make([]Share, 1
 // setDefaults gives every key its default.
 func setDefaults(c *Config) {
 	for _, k := range keys(c) {
-		text := k.tag.Get("default")
-		var value any = text
-		switch k.Type {
-		case "boolean":
-			value = text == "true"
-		case "integer":
-			value, _ = strconv.ParseInt(text, 10, 64)
-		case "list":
-			value = []any{} // no list has another default
-		}
-		if wrong := k.set(value); wrong != "" { // the tests read all defaults
+		if wrong := k.set(k.value(k.tag.Get("default"))); wrong != "" { // the tests read all defaults
 			panic(k.Name + ": " + wrong)
 		}
 	}
