@@ -7,6 +7,7 @@
 package conf
 
 import (
+	"cmp"
 	"errors"
 	"net"
 	"net/netip"
@@ -255,12 +256,7 @@ func (l LB) TrustedProxies() []netip.Prefix { return Prefixes(l.Proxies) }
 func (l LB) Allowed() []netip.Prefix { return Prefixes(l.EndpointAllow) }
 
 // Source returns the path of the share on the server that exports it.
-func (s Share) Source() string {
-	if s.Export != "" {
-		return s.Export
-	}
-	return s.Path
-}
+func (s Share) Source() string { return cmp.Or(s.Export, s.Path) }
 
 // Paths returns the paths of the shares, or none if storage is not shared.
 func (s Storage) Paths() (paths []string) {

@@ -147,11 +147,7 @@ func decodeKeys(text string) ([]toml.Key, bool) {
 
 // Text returns the file's text.
 func (f *File) Text() []byte {
-	var b strings.Builder
-	for _, s := range f.statements {
-		b.WriteString(s.text)
-	}
-	return []byte(b.String())
+	return []byte(lists.Join(f.statements, "", func(s statement) string { return s.text }))
 }
 
 // Config returns the file's settings, or its problems.

@@ -192,7 +192,7 @@ func parsePrefixes(text string) (list []netip.Prefix, err error) {
 	for word := range strings.FieldsSeq(text) {
 		prefix, err := netip.ParsePrefix(word)
 		if addr, addrErr := netip.ParseAddr(word); addrErr == nil {
-			prefix, err = netip.PrefixFrom(addr, addr.BitLen()), nil
+			prefix, err = host.Single(addr), nil
 		}
 		switch {
 		case err != nil:

@@ -15,6 +15,8 @@ import (
 
 	"github.com/coreos/go-systemd/v22/journal"
 	"golang.org/x/sys/unix"
+
+	"iwx/lib/sys/atomicfile"
 )
 
 // NewLogger returns the log of the daemon with this name, which writes to w, its stderr. If that is the journal,
@@ -47,10 +49,7 @@ func newLogger(name string, w io.Writer, level slog.Leveler, getenv func(string)
 
 // HasJournal reports whether the server below root has a journal. With --root, the journal of the machine is only the
 // server's if /run/systemd/journal there is a link to it.
-func HasJournal(root string) bool {
-	_, err := os.Stat(root + "/run/systemd/journal/socket")
-	return err == nil
-}
+func HasJournal(root string) bool { return atomicfile.Exists(root + "/run/systemd/journal/socket") }
 
 // Record sends a notice to the journal. It gives up after logPatience.
 func Record(message string, fields map[string]string) error {

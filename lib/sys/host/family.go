@@ -1,7 +1,6 @@
 package host
 
 import (
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -9,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/lists"
 )
 
@@ -139,10 +139,8 @@ func familyAt(root string) *Family {
 	o, _ := readOS(At(root))
 	if !o.Known() {
 		for _, f := range Families() {
-			for _, path := range []string{f.Web[0].Config, f.DNS.Config} {
-				if _, err := os.Stat(filepath.Join(root, path)); err == nil {
-					return f
-				}
+			if atomicfile.Exists(filepath.Join(root, f.Web[0].Config)) || atomicfile.Exists(filepath.Join(root, f.DNS.Config)) {
+				return f
 			}
 		}
 	}
