@@ -63,19 +63,12 @@ func (s *Stream) Read(p []byte) (int, error) {
 	if err := s.ctx.Err(); err != nil {
 		return 0, err
 	}
-	type chunk struct {
-		data []byte
-		end  error
-	}
-	got, err := Wait(s.ctx, func() (chunk, error) {
+	data, err := Wait(s.ctx, func() ([]byte, error) {
 		buf := make([]byte, len(p)) // the caller may reuse p once ctx has ended
 		n, err := s.r.Read(buf)
-		return chunk{buf[:n], err}, nil
+		return buf[:n], err
 	})
-	if err != nil {
-		return 0, err
-	}
-	return copy(p, got.data), got.end
+	return copy(p, data), err
 }
 
 // File is an open file, bound to a context.
