@@ -6,23 +6,28 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
 )
 
-// established yields the fields of the established connections in tables of /proc/self/net; see Listeners.
-func established(tables ...string) iter.Seq[[]string] {
+// established yields the fields of the established connections in tables of /proc/self/net.
+func established(tables ...string) iter.Seq[[]string] { return rows("/proc/self/net", "01", tables...) }
+
+// rows yields the fields of the sockets that have a given state, from those tables in dir that it can read.
+func rows(dir, state string, tables ...string) iter.Seq[[]string] {
 	return func(yield func([]string) bool) {
 		for _, name := range tables {
-			table, err := os.Open("/proc/self/net/" + name)
+			table, err := os.Open(filepath.Join(dir, name))
 			if err != nil {
 				continue
 			}
 			defer table.Close()
 			for lines := bufio.NewScanner(table); lines.Scan(); {
-				if field := strings.Fields(lines.Text()); len(field) >= 10 && field[3] == "01" && !yield(field) {
+				// sl local_address rem_address st queues timer retrnsmt uid timeout inode …
+				if field := strings.Fields(lines.Text()); len(field) >= 10 && field[3] == state && !yield(field) {
 					return
 				}
 			}

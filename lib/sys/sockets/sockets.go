@@ -123,17 +123,9 @@ func Listeners(dir, transport string) (list []Listener) {
 	if transport == "udp" {
 		state = "07" // TCP_CLOSE
 	}
-	for _, table := range []string{transport, transport + "6"} {
-		text, _ := os.ReadFile(filepath.Join(dir, table))
-		for line := range strings.Lines(string(text)) {
-			// sl local_address rem_address st queues timer retrnsmt uid timeout inode …
-			field := strings.Fields(line)
-			if len(field) < 10 || field[3] != state {
-				continue
-			}
-			if addr, err := parseAddress(field[1]); err == nil {
-				list = append(list, Listener{addr, "socket:[" + field[9] + "]"})
-			}
+	for field := range rows(dir, state, transport, transport+"6") {
+		if addr, err := parseAddress(field[1]); err == nil {
+			list = append(list, Listener{addr, "socket:[" + field[9] + "]"})
 		}
 	}
 	return list
