@@ -31,31 +31,20 @@ func (s *Server) pidFile() string { return s.belowRoot(s.layout().PID) }
 
 func (s *Server) belowRoot(path string) string { return filepath.Join("/", s.Root, path) }
 
-// withPools returns the versions that have a directory of pools. They may not be installed any more.
+// withPools returns the versions that have a directory of pools. They may not be installed any more. If the path has
+// no version, as on Enterprise Linux, it asks the installed program. An unknown version is "".
 func withPools(root string) (list []*Server) {
 	for _, p := range host.FamilyOf(root).PHP {
 		dirs, _ := filepath.Glob(filepath.Join("/", root, p.Of("*").Pools))
 		for _, dir := range dirs {
-			list = append(list, &Server{versionOf(root, dir), root})
+			version := p.Version(dir)
+			if !p.Versioned() {
+				version = programVersion(filepath.Join("/", root, p.Program))
+			}
+			list = append(list, &Server{version, root})
 		}
 	}
 	return list
-}
-
-// versionOf returns the version of PHP-FPM whose pools are in dir, or "" if it is unknown. If the path has
-// no version, as on Enterprise Linux, it asks the installed program.
-func versionOf(root, dir string) string {
-	for _, p := range host.FamilyOf(root).PHP {
-		switch {
-		case p.Versioned():
-			if version := p.Version(dir); version != "" {
-				return version
-			}
-		case dir == filepath.Join("/", root, p.Pools):
-			return programVersion(filepath.Join("/", root, p.Program))
-		}
-	}
-	return ""
 }
 
 // versions caches the results of programVersion, by the program's path and modification time.
