@@ -203,9 +203,8 @@ const apacheQuiet = `serveradmin serversignature errorlog customlog transferlog 
 func (s *Served) apache(list []directive) (blocks []*block) {
 	var inherited block
 	s.top = slices.DeleteFunc(slices.Clone(list), func(d directive) bool { return d.name == "virtualhost" })
-	inherited.readApache(slices.DeleteFunc(slices.Clone(list), func(d directive) bool { // virtual hosts also inherit directives that come later
-		return !slices.Contains([]string{"documentroot", "sslengine", "sslcertificatefile", "sslcertificatekeyfile", "sslcertificatechainfile"}, d.name)
-	}))
+	inherited.readApache(directivesNamed(list, // virtual hosts also inherit directives that come later
+		"documentroot", "sslengine", "sslcertificatefile", "sslcertificatekeyfile", "sslcertificatechainfile"))
 	for _, d := range s.top {
 		inherited.apachePHP(d)
 	}

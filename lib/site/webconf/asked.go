@@ -26,10 +26,8 @@ func (s *Served) Sockets() (list []string) {
 		}
 	}
 	upstreams := map[string][]directive{}
-	for _, d := range s.top {
-		if d.name == "upstream" {
-			upstreams[d.firstArg()] = directivesNamed(d.body, "server")
-		}
+	for _, d := range directivesNamed(s.top, "upstream") {
+		upstreams[d.firstArg()] = directivesNamed(d.body, "server")
 	}
 	eachDirective(s.all, func(d *directive) {
 		for _, arg := range d.args {

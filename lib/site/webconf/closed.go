@@ -65,9 +65,7 @@ func closingRules(dir string, list []directive) (rules []Rule) {
 	everything := "^" + regexp.QuoteMeta(strings.TrimSuffix(dir, "/")) + "/"
 	hasConditions := false // of the next RewriteRule
 	// With one of these, Require and Deny may let some clients pass.
-	admitsSome := slices.ContainsFunc(list, func(d directive) bool {
-		return slices.Contains([]string{"allow", "satisfy", "auth_basic", "authtype"}, d.name)
-	})
+	admitsSome := len(directivesNamed(list, "allow", "satisfy", "auth_basic", "authtype")) > 0
 	for i := range list {
 		d := &list[i]
 		lastArg := d.lastArg()

@@ -126,9 +126,9 @@ func (b *block) setCertificates(certs, keys []directive) {
 	}
 }
 
-// directivesNamed returns the directives with a name.
-func directivesNamed(list []directive, name string) []directive {
-	return slices.DeleteFunc(slices.Clone(list), func(d directive) bool { return d.name != name })
+// directivesNamed returns the directives with one of the names.
+func directivesNamed(list []directive, names ...string) []directive {
+	return lists.Filter(list, func(d directive) bool { return slices.Contains(names, d.name) })
 }
 
 func (b *block) obstacle(format string, args ...any) {

@@ -28,10 +28,8 @@ func (s *Served) AccessFiles() []string {
 		return nil
 	}
 	names := []string{".htaccess"}
-	for _, d := range s.top {
-		if d.name == "accessfilename" {
-			names = d.args
-		}
+	for _, d := range directivesNamed(s.top, "accessfilename") {
+		names = d.args
 	}
 	return names
 }
@@ -79,7 +77,7 @@ func (s *Served) Lost(f *Website, by Successor) (list []string, err error) {
 
 // sections returns the sections for directories.
 func sections(list []directive) []directive {
-	return slices.DeleteFunc(slices.Clone(list), func(d directive) bool { return d.name != "directory" && d.name != "directorymatch" })
+	return directivesNamed(list, "directory", "directorymatch")
 }
 
 // withPlace returns the directive with its file and line, unless it is from a text of iwx.
