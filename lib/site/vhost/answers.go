@@ -336,10 +336,9 @@ func (q *Question) ask(ctx context.Context, addr netip.AddrPort) (a Answer, err 
 		return a, err
 	}
 	defer conn.Close()
-	if until, limited := ctx.Deadline(); limited {
-		if err := conn.SetDeadline(until); err != nil {
-			return a, err
-		}
+	until, _ := ctx.Deadline()
+	if err := conn.SetDeadline(until); err != nil {
+		return a, err
 	}
 	if q.TLS {
 		conn = tls.Client(conn, &tls.Config{ServerName: q.Host, InsecureSkipVerify: true}) // the certificates are compared elsewhere

@@ -425,10 +425,8 @@ func (t *trial) ask(ctx context.Context, a *attack) (succeeded bool, answer stri
 		return false, "", err
 	}
 	defer conn.Close()
-	if until, limited := ctx.Deadline(); limited {
-		err = conn.SetDeadline(until)
-	}
-	if err == nil {
+	until, _ := ctx.Deadline()
+	if err = conn.SetDeadline(until); err == nil {
 		_, err = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", a.get, cmp.Or(a.host, "sample.example"))
 	}
 	if err != nil {

@@ -214,9 +214,6 @@ func (s *Server) CheckModules(ctx context.Context, changes []Change) error {
 			}
 		}
 	}
-	if firstErr == nil {
-		return nil
-	}
 	return fault.Hint(firstErr, "%s", webmodule.Enable(s.Name, lacking...))
 }
 
