@@ -181,11 +181,8 @@ func (s *Supervisor) noteRefusals() {
 
 // surplus returns how many of the waiting requests are too many; none if the result is 0 or less. As many
 // may wait as PHP can answer within maxWaitSeconds, and at least share. before is the queue at the previous
-// call, nil if nothing waited then. surplus stores the moving sums in q for the next call.
+// call. surplus stores the moving sums in q for the next call.
 func (q *backlog) surplus(before *backlog, share int) int {
-	if before == nil {
-		return 0
-	}
 	// Estimate the speed of PHP: a connection that has disappeared since the previous call was answered.
 	const decay = 1 - 1.0/checksPerSecond
 	q.calls, q.ended = before.calls*decay+1, before.ended*decay

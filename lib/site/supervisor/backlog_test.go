@@ -25,7 +25,10 @@ func TestSurplus(t *testing.T) {
 			for i := range processes {
 				q.running[fmt.Sprint(call*test.endInSecond/checksPerSecond+i)] = true
 			}
-			may := waiting - q.surplus(before, mayWait)
+			may := waiting
+			if before != nil { // The first check only records the queue, see relieve.
+				may -= q.surplus(before, mayWait)
+			}
 			if call < checksPerSecond/2 && may != waiting {
 				t.Errorf("call %d: only %d may wait, before it is known how fast PHP is", call, may)
 			}
