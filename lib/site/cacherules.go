@@ -63,7 +63,7 @@ func (r *CacheRules) Change(ignore, keep []string) error {
 				return err
 			}
 			*from = slices.DeleteFunc(*from, func(other string) bool { return other == rule })
-			*to = slices.Compact(slices.Sorted(slices.Values(append(*to, rule))))
+			*to = lists.Unique(append(*to, rule))
 		}
 		return nil
 	}

@@ -232,7 +232,7 @@ func (s sshd) block(spec *site.Spec, password bool, start string) string {
 	if password {
 		methods = "\tAuthenticationMethods publickey password\n\tPasswordAuthentication yes\n"
 	}
-	if slices.Contains([]string{"nologin", "false"}, path.Base(spec.Shell)) {
+	if !spec.HasShell() {
 		return text + "\n" + cmp.Or(methods, "\tAuthenticationMethods publickey\n") + "\tChrootDirectory " + s.at(path.Dir(spec.Dir)) + "/%u\n" +
 			"\tForceCommand internal-sftp -d /" + start + "\n\tDisableForwarding yes\n\tPermitTTY no\n"
 	}
