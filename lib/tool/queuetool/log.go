@@ -116,9 +116,9 @@ func (v *logVerb) Run(c *cli.Context, server anyServer) error {
 }
 
 // newLogged returns the row of a record of any kind, also if this version cannot read it. names has
-// the names of the nodes, by id, and keys the data keys, by generation.
+// the names of the nodes, by id, and keys the data keys, by generation. Both may be nil.
 func newLogged(r *queue.Record, names map[string]string, keys map[uint64][]byte) logged {
-	row := logged{op: r.OpID, kind: r.KindName(), hash: r.Hash, digest: r.Digest, size: len(r.Body), erased: r.Erased, what: recordText(r)}
+	row := logged{op: r.OpID, kind: r.KindName(), hash: r.Hash, digest: r.Digest, size: len(r.Body), erased: r.Erased, what: commandLine(r.Body)}
 	targets, err := queue.DecodeTargets(r.Targets)
 	if err != nil {
 		row.targets = "(" + err.Error() + ")"
@@ -129,7 +129,7 @@ func newLogged(r *queue.Record, names map[string]string, keys map[uint64][]byte)
 		row.at, row.by = stub.QueuedAt, stub.QueuedBy
 	}
 	if r.IsChange() {
-		row.targets = ""
+		row.targets, row.what = "", "(of the manager's state)"
 	}
 	if r.Body == nil {
 		return row
@@ -138,10 +138,15 @@ func newLogged(r *queue.Record, names map[string]string, keys map[uint64][]byte)
 	case queue.KindVoid:
 		if void, err := queue.DecodeVoid(r.Body); err == nil {
 			row.at, row.by = time.UnixMilli(void.At), void.Who
+			row.what = fmt.Sprintf("entry %d is %s", void.Seq, void.Disposition)
+			if void.Reason != "" {
+				row.what += ": " + void.Reason
+			}
 		}
 	case queue.KindEpoch:
 		if epoch, err := queue.DecodeEpoch(r.Body); err == nil {
 			row.at = time.UnixMilli(epoch.At)
+			row.what = fmt.Sprintf("continues from entry %d of epoch %d: %s", epoch.Parent.Seq, epoch.Parent.Epoch, epoch.Reason)
 		}
 	default:
 		if command, err := queue.DecodeCommand(r.Body); err == nil {
@@ -159,26 +164,4 @@ func newLogged(r *queue.Record, names map[string]string, keys map[uint64][]byte)
 		}
 	}
 	return row
-}
-
-// recordText returns the content of a record of any kind on one line.
-func recordText(r *queue.Record) string {
-	if r.IsChange() {
-		return "(of the manager's state)" // it is encrypted
-	}
-	switch r.Kind {
-	case queue.KindVoid:
-		if void, err := queue.DecodeVoid(r.Body); err == nil && r.Body != nil {
-			what := fmt.Sprintf("entry %d is %s", void.Seq, void.Disposition)
-			if void.Reason != "" {
-				what += ": " + void.Reason
-			}
-			return what
-		}
-	case queue.KindEpoch:
-		if epoch, err := queue.DecodeEpoch(r.Body); err == nil && r.Body != nil {
-			return fmt.Sprintf("continues from entry %d of epoch %d: %s", epoch.Parent.Seq, epoch.Parent.Epoch, epoch.Reason)
-		}
-	}
-	return commandLine(r.Body)
 }

@@ -93,7 +93,7 @@ func (v *recoverVerb) Run(c *cli.Context) error {
 		for i := range plan.Records {
 			rows[i] = newLostEntry(&plan.Records[i], nodes)
 			if slices.Contains(plan.Lost, plan.Records[i].Seq) {
-				rows[i].command = "(lost: no reachable node has its contents)"
+				rows[i].what = "(lost: no reachable node has its contents)"
 			}
 		}
 		return cmp.Or(lostTable().Write(c, cli.Output{}, rows), err)
@@ -138,10 +138,8 @@ func recordRange(records []queue.Record) string {
 
 // lostEntry is an entry that nodes have and the manager lacks.
 type lostEntry struct {
-	op      queue.OpID
-	kind    string
-	done    []string // the nodes that are done with it
-	command string
+	logged
+	done []string // the nodes that are done with it
 }
 
 func lostTable() cli.Table[lostEntry] {
@@ -150,14 +148,14 @@ func lostTable() cli.Table[lostEntry] {
 		{Name: "epoch", Value: func(a lostEntry) any { return a.op.Epoch }, OmitIfNarrow: true},
 		{Name: "kind", Value: func(a lostEntry) any { return a.kind }},
 		{Name: "done_on", Value: func(a lostEntry) any { return a.done }},
-		{Name: "command", Value: func(a lostEntry) any { return a.command }, Truncate: true},
+		{Name: "command", Value: func(a lostEntry) any { return a.what }, Truncate: true},
 	}}
 }
 
 // newLostEntry returns the table row for a record that the manager has lost. It lists those of the nodes
 // that have run the command.
 func newLostEntry(r *queue.Record, nodes []cluster.Node) lostEntry {
-	row := lostEntry{op: r.OpID, kind: r.KindName(), command: recordText(r)}
+	row := lostEntry{logged: newLogged(r, nil, nil)}
 	targets, err := queue.DecodeTargets(r.Targets)
 	for i := range nodes {
 		n := &nodes[i]
