@@ -2,7 +2,6 @@ package queuetool
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -215,7 +214,7 @@ func (v *addVerb) readList(c *cli.Context, server *local.Server, check func(argv
 		if err != nil {
 			code := fault.Usage
 			if f := (*fault.Error)(nil); errors.As(err, &f) {
-				code = cmp.Or(fault.CodeOf(err), code)
+				code = fault.CodeOf(err)
 			}
 			return nil, nil, fault.New(code, "line %d: %w", number, explainWords(err, line))
 		}

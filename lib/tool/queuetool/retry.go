@@ -91,7 +91,7 @@ func (v *retryVerb) choose(c *cli.Context, server *local.Server) ([]cluster.Node
 	if len(v.Node) > 0 {
 		return haltedAmong(nodes, selection)
 	}
-	halted := slices.DeleteFunc(slices.Clone(nodes), func(n cluster.Node) bool { return !n.Halted() })
+	halted := lists.Filter(nodes, func(n cluster.Node) bool { return n.Halted() })
 	if len(halted) > 1 && !v.All {
 		names := lists.Join(halted, ", ", func(n cluster.Node) string { return fmt.Sprintf("%s (at %d)", n.Name, n.Status.Blocked.Seq) })
 		return nil, fault.Hint(fault.New(fault.Usage, "%s are halted: %s", countNodes(len(halted)), names),

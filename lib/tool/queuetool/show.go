@@ -163,11 +163,8 @@ func decodeCommand(body []byte, erased bool) (*queue.Command, string) {
 	if erased {
 		return nil, "(erased: all nodes have run it)"
 	}
-	command, err := queue.DecodeCommand(body)
-	if err != nil {
-		return nil, commandLine(body)
-	}
-	return command, command.String()
+	command, _ := queue.DecodeCommand(body) // commandLine describes the error.
+	return command, commandLine(body)
 }
 
 // held shows a held command.

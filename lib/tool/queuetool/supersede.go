@@ -122,7 +122,7 @@ func replaceFailed(b *batch, push *queue.Push) (baseline.Files, error) {
 	if !differs { // Replacing it would restart the clock of its alert, with each run of a cron job.
 		return nil, nil
 	}
-	if push.Corrects = slices.Compact(slices.Sorted(slices.Values(replaced))); !othersWait {
+	if push.Corrects = lists.Unique(replaced); !othersWait {
 		b.voids, b.retry = voidDrafts(b.server, list, queue.Cancelled, "replaced by a corrected push"), nil
 	}
 	entries, _ := describeVoidings(list)
