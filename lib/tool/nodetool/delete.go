@@ -170,6 +170,11 @@ func findNode(c *cli.Context, server *local.Server, name string) (*cluster.Node,
 	if err != nil {
 		return nil, err
 	}
+	return nodeNamed(nodes, name)
+}
+
+// nodeNamed returns the first of the nodes that has that name or id.
+func nodeNamed(nodes []cluster.Node, name string) (*cluster.Node, error) {
 	i := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.Name == name || n.ID == name })
 	if i < 0 {
 		return nil, fault.Hint(fault.New(fault.Failed, "no such node %q", name), "iwx-node list --all")

@@ -13,7 +13,6 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
-	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/sys/fault"
@@ -165,7 +164,7 @@ func (v *editVerb) newAddress(c *cli.Context, server *local.Server, node *cluste
 	if err != nil {
 		return to, err
 	}
-	if slices.ContainsFunc(setup.VIPs, func(vip lb.VIP) bool { return vip.Addr == to }) {
+	if setup.HasVIP(to) {
 		return to, fault.New(fault.Usage, "address %s is a virtual IP of the cluster", to)
 	}
 	members, err := server.Store.Members(c)
@@ -225,7 +224,7 @@ func describeMove(c *cli.Context, server *local.Server, node *cluster.Node, to, 
 		}
 	}
 	for i := range after.Balancing.Policies {
-		if p := &after.Balancing.Policies[i]; len(p.Only) == 0 || slices.Contains(p.Only, node.ID) {
+		if p := &after.Balancing.Policies[i]; p.HasMember(node.ID) {
 			lines = append(lines, fmt.Sprintf("balance %s on %s to %s", p.Name(), p.VIP, to))
 		}
 	}

@@ -27,14 +27,14 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.Name == v.Name || n.ID == v.Name })
+	node, err := nodeNamed(nodes, v.Name)
 	switch {
-	case i < 0 && !server.IsManager():
+	case err != nil && !server.IsManager():
 		return onlyItself(server, v.Name)
-	case i < 0:
-		return fault.Hint(fault.New(fault.Failed, "no such node %q", v.Name), "iwx-node list --all")
+	case err != nil:
+		return err
 	}
-	r, err := newRecord(c, server, head, &nodes[i])
+	r, err := newRecord(c, server, head, node)
 	if err != nil {
 		return err
 	}
