@@ -139,15 +139,15 @@ func (v *domainDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 		return err
 	}
 	// Count the domain's addresses. Refuse if an alias of another domain leads to one of them.
-	inDomain := func(a mail.Address) bool { return mail.Domain(a.Name) == domain }
+	inDomain := func(address string) bool { return mail.Domain(address) == domain }
 	addresses := 0
 	for i := range m.directory.Addresses {
 		a := &m.directory.Addresses[i]
-		if inDomain(*a) {
+		if inDomain(a.Name) {
 			addresses++
-		} else if at := slices.IndexFunc(a.To, func(to string) bool { return mail.Domain(to) == domain }); at >= 0 {
+		} else if at := slices.IndexFunc(a.To, inDomain); at >= 0 {
 			return fault.Hint(fault.New(fault.Failed, "%s receives mail for %s", a.To[at], a.Name), "first: iwx-mail alias delete %s %s", a.Name, a.To[at])
-		} else if at := slices.IndexFunc(a.Forward, func(to string) bool { return mail.Domain(to) == domain }); at >= 0 {
+		} else if at := slices.IndexFunc(a.Forward, inDomain); at >= 0 {
 			c.Warnf("%s forwards to %s; to stop that: iwx-mail edit %[1]s --no-forward %[2]s", a.Name, a.Forward[at])
 		}
 	}

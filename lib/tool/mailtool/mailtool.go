@@ -8,7 +8,6 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/lists"
 	"iwx/lib/tool/view"
 	"slices"
 )
@@ -155,7 +154,7 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 	if kind == "sender" {
 		for _, owner := range c.Args {
 			l := m.directory.Lists[owner]
-			if a := lists.Find(m.directory.Addresses, func(a mail.Address) bool { return a.Name == owner }); a != nil {
+			if a := m.directory.Find(owner); a != nil {
 				l = a.Lists
 			}
 			list = append(list, view.Offer(slices.Concat(l.Allow, l.Block))...)
