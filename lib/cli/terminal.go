@@ -68,6 +68,9 @@ func (c *Context) paint(level human.Level, text string) string {
 	return c.colourMark + colour + "m" + text + c.colourMark + "0m"
 }
 
+// CanAsk reports whether there is a terminal on which Ask can put its question.
+func (c *Context) CanAsk() bool { return c.IsTerminal(c.Stdin) && c.IsTerminal(c.Stderr) }
+
 // Confirm is Ask, unless yes is set: the flag --yes.
 func (c *Context) Confirm(yes bool, format string, args ...any) error {
 	if yes {
@@ -81,7 +84,7 @@ func (c *Context) Confirm(yes bool, format string, args ...any) error {
 // it blocks for the answer; without one the error says to add --yes.
 func (c *Context) Ask(format string, args ...any) error {
 	question := fmt.Sprintf(format, c.oneLineArgs(args)...)
-	if !c.IsTerminal(c.Stdin) || !c.IsTerminal(c.Stderr) {
+	if !c.CanAsk() {
 		return fault.Hint(fault.New(fault.Usage, "%s cannot prompt without a terminal", question), "use --yes to confirm")
 	}
 	fmt.Fprintf(c.Stderr, "%s [y/N] ", question)

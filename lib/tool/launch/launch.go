@@ -64,7 +64,7 @@ func Confirm(c *cli.Context, server *local.Server, yes cli.Yes, found []lint.Fin
 	if len(found) > most {
 		c.Warnf("and %d more", len(found)-most)
 	}
-	if !strict && !(c.IsTerminal(c.Stdin) && c.IsTerminal(c.Stderr)) {
+	if !strict && !c.CanAsk() {
 		return nil
 	}
 	return c.Ask("%s", question)

@@ -39,7 +39,7 @@ func (v *enableVerb) Run(c *cli.Context) error {
 	for _, line := range plan {
 		c.Notef("  %s", line)
 	}
-	if err := c.Confirm(v.Yes.Yes || !c.IsTerminal(c.Stdin) || !c.IsTerminal(c.Stderr), "continue?"); err != nil {
+	if err := c.Confirm(v.Yes.Yes || !c.CanAsk(), "continue?"); err != nil {
 		return err
 	}
 	if err := work.Run(v.Timeout); err != nil {
