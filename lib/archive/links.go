@@ -56,7 +56,7 @@ func (u *unpacker) learn(name, base string) {
 		var a struct {
 			OldHome string `json:"old_home"`
 		}
-		if json.Unmarshal(input.Text(data), &a) == nil && a.OldHome != "" {
+		if json.Unmarshal(input.Text(data), &a) == nil && IsOldHome(path.Clean(a.OldHome)) {
 			u.homes = append(u.homes, lists.Map(site.OldHomePaths(path.Clean(a.OldHome)), oldHome)...)
 		}
 		return

@@ -232,6 +232,7 @@ func TestUnpackSkipsStrays(t *testing.T) {
 		{`"files/a" is a symbolic link to "../mail", outside`, pack(t, symlink("files/a", "../mail"))},
 		{`"files/b" is a symbolic link to "a/../..", outside`, pack(t, symlink("files/a", "."), symlink("files/b", "a/../.."))},
 		{`"files/up" is a symbolic link to "../..", outside`, pack(t, symlink("files/a/b/up", "../.."), hardLink("files/up", "files/a/b/up"))},
+		{`"files/a" is a symbolic link to "../../../etc", outside`, pack(t, file(AccountFile, `{"old_home": ".."}`), symlink("files/a", "../../../etc"), account)},
 		{`"files/null" is a device`, pack(t, special(tar.TypeChar, "files/null", 0o666))},
 	} {
 		dir, stats, err := unpack(t, tt.data, Options{})
