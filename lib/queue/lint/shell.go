@@ -146,7 +146,7 @@ func strayOperator(argv []string) int {
 	from := len(argv) - len(program.argv)
 	for i := from; i < len(argv); i++ {
 		arg := argv[i]
-		if !operator().MatchString(arg) || i > 0 && takesOperator(program.program(), argv[from+1:i], arg) {
+		if !operator().MatchString(arg) || i > from && takesOperator(program.program(), argv[from+1:i], arg) {
 			continue
 		}
 		// A pipe or a redirection needs a word after it.

@@ -48,6 +48,7 @@ func TestCheckWords(t *testing.T) {
 		{[]string{"sudo", "ls", "|", "wc"}, "argument '|' needs a shell: sudo", ""},
 		{[]string{"grep", "foo", "/x", "|", "wc"}, "argument '|'", ""},
 		{[]string{"find", "/x", "|", "wc"}, "argument '|'", ""},
+		{[]string{"env", "|", "grep", "x"}, "argument '|' needs a shell: env", ""},
 		{[]string{"|", "wc"}, "argument '|'", ""},
 	} {
 		err := CheckWords(c.argv, true, installed)
