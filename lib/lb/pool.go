@@ -381,6 +381,6 @@ func (m *member) real(weight int) Real {
 // 0.
 func (p *pool) addManager(servers map[netip.AddrPort]Real) {
 	if m := p.manager(); m != nil {
-		servers[m.used.addr] = m.real(cmp.Or(m.weight, DefaultWeight))
+		servers[m.used.addr] = m.real(p.steps(cmp.Or(m.weight, DefaultWeight)))
 	}
 }

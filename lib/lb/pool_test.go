@@ -352,3 +352,13 @@ func TestUnweightedSchedulers(t *testing.T) {
 		}
 	}
 }
+
+// With the scheduler sh, the kernel would round a small weight of the fallback down to 0.
+func TestHashedFallback(t *testing.T) {
+	v := scene(1).tell("UU")
+	v.Setup.Stopped = true
+	v.Setup.Policies[0].Scheduler, v.Setup.Policies[0].Weights = "sh", map[string]int{v.Servers[0].ID: 10}
+	if got := v.outcome(); !strings.HasPrefix(got, "manager=25 ") {
+		t.Error(got)
+	}
+}
