@@ -234,7 +234,6 @@ type call struct {
 	*http.Request
 	server *Server
 	node   string // id; "" for a stranger
-	remote netip.Addr
 	limit  http.ResponseWriter
 }
 
@@ -251,9 +250,6 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, node string, ans
 	control := http.NewResponseController(w)
 	r.Body = http.MaxBytesReader(w, r.Body, maxBody(r.URL.Path))
 	c := &call{Request: r, server: s, node: node, limit: w}
-	if from, err := netip.ParseAddrPort(r.RemoteAddr); err == nil {
-		c.remote = from.Addr().Unmap()
-	}
 	renew := func() error { return control.SetReadDeadline(s.Now().Add(progressWait)) }
 	if node != "" && r.ContentLength != 0 {
 		r.Body = &pacedReader{ReadCloser: r.Body, pace: pace{renew: renew, onProgress: c.noteProgress}}
@@ -284,8 +280,11 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, node string, ans
 	_, _ = (&pacedWriter{Writer: w, pace: pace{renew: renew, onProgress: c.noteProgress}}).Write(result) // if the peer is gone, it asks again
 }
 
+// remote returns the address that the request comes from.
+func (c *call) remote() netip.Addr { return sockets.Peer(c.Context().Value(peerKey{}).(*rawConn)) }
+
 // noteProgress records that the node is receiving or sending a large body.
-func (c *call) noteProgress() { c.server.backend().NoteProgress(c.node, c.remote) }
+func (c *call) noteProgress() { c.server.backend().NoteProgress(c.node, c.remote()) }
 
 // ca returns the certificate of the cluster's CA, which anybody may ask for.
 func (s *Server) ca(*call) (json.RawMessage, error) {
@@ -303,7 +302,7 @@ func (s *Server) join(c *call) (json.RawMessage, error) {
 	begun := s.Now()
 	id, secret, _ := c.BasicAuth()
 	key, _ := hex.DecodeString(secret) // an invalid one is not that of a token
-	invited, err := s.backend().MayJoin(c.Context(), c.remote, id, key)
+	invited, err := s.backend().MayJoin(c.Context(), c.remote(), id, key)
 	if err != nil {
 		return nil, err
 	}
@@ -323,7 +322,7 @@ func (s *Server) join(c *call) (json.RawMessage, error) {
 	if invited { // the answer may take a while: the accounts of both servers are compared
 		p.life.Reset(joinLife)
 	}
-	a, err := s.backend().ask(c.Context(), &question{Path: cluster.PathJoin, Remote: c.remote, Begun: begun}, body)
+	a, err := s.backend().ask(c.Context(), &question{Path: cluster.PathJoin, Remote: c.remote(), Begun: begun}, body)
 	if err != nil {
 		return nil, err
 	}
@@ -370,7 +369,7 @@ func (s *Server) relay(c *call) (json.RawMessage, error) {
 // question returns the member's request for the backend.
 func (c *call) question() *question {
 	p := c.Context().Value(peerKey{}).(*rawConn)
-	q := &question{Path: c.URL.Path, Remote: c.remote, from: pki.Member{ID: c.node, Certificate: p.shown}}
+	q := &question{Path: c.URL.Path, Remote: c.remote(), from: pki.Member{ID: c.node, Certificate: p.shown}}
 	if path := c.PathValue("path"); path != "" {
 		q.Path, q.Name = path, c.PathValue("name")
 	}
