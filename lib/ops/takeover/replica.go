@@ -84,8 +84,10 @@ func RebuildReplica(here *setup.Host) error {
 	}
 	defer p.AnnounceIfSlow("copy the databases")()
 	status, err := KeepReplica(p.Ctx, p.Server, p.known.Spec.Directory, primary, database.KeepOptions{Rebuild: true, Limit: database.CatchUp, Now: p.Now(), Notef: p.Notef})
-	if err != nil || status.Error != "" {
-		return cmp.Or(err, fault.Hint(errors.New(status.Error), "%s", status.Hint))
+	if err != nil {
+		return err
+	} else if status.Error != "" {
+		return fault.Hint(errors.New(status.Error), "%s", status.Hint)
 	}
 	p.Notef("%s", strings.TrimSuffix("the replica has been rebuilt; "+status.Remark, "; "))
 	return nil
