@@ -84,7 +84,7 @@ func (p *Problem) add(c condition.Condition) {
 		p.Text = append(p.Text, text)
 	}
 	for hint := range strings.Lines(c.Here().Hint) {
-		p.Hints = lists.AppendNew(p.Hints, hint)
+		p.Hints = lists.AppendNew(p.Hints, strings.TrimSuffix(hint, "\n"))
 	}
 	if !c.Since.IsZero() && (p.Since.IsZero() || c.Since.Before(p.Since)) {
 		p.Since = c.Since

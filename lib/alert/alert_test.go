@@ -211,3 +211,12 @@ To list all current problems: iwx-cluster-setup status
 		t.Errorf("%+v", m)
 	}
 }
+
+func TestHintIsGivenOnce(t *testing.T) {
+	var p Problem
+	p.add(condition.Condition{Hint: "first\nsecond"})
+	p.add(condition.Condition{Hint: "first"})
+	if len(p.Hints) != 2 {
+		t.Errorf("%q", p.Hints)
+	}
+}
