@@ -107,7 +107,7 @@ func (s *Server) loadForeign(ctx context.Context, of *site.Database, dump Foreig
 	defer restore()
 
 	filter := &foreignFilter{script: in, name: dump.Of, target: of.Name, version: version, replace: dump.Replace, siblings: siblingsOf(of), moved: dump.Of != ""}
-	prepare, finish := []string{markBusy(of.Name)}, []string{dropDatabase(busyName(of.Name))}
+	prepare := []string{markBusy(of.Name)}
 	if dump.Replace {
 		prepare = append(prepare, recreate(of.Name, closestCollation(dump.Collation, version))...)
 	}
@@ -118,7 +118,8 @@ func (s *Server) loadForeign(ctx context.Context, of *site.Database, dump Foreig
 	if owner == nil {
 		var create []string
 		owner, create = s.loader(of.Name, of.Name, of.Site.UID)
-		prepare, finish = append(prepare, create...), append(finish, owner.retire(true)...)
+		prepare = append(prepare, create...)
+		defer func() { _ = s.exec(context.WithoutCancel(ctx), owner.retire(true)...) }() // Nobody knows its password.
 	}
 	if err := s.exec(ctx, prepare...); err != nil {
 		return err
@@ -138,7 +139,7 @@ func (s *Server) loadForeign(ctx context.Context, of *site.Database, dump Foreig
 			dump.Warnf("database %s: %s", of.Name, text)
 		}
 	}
-	return s.exec(ctx, finish...)
+	return s.exec(ctx, dropDatabase(busyName(of.Name)))
 }
 
 // Check reads the dump without loading it, and fails if it is truncated or names another database.

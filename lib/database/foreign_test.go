@@ -51,6 +51,12 @@ func TestLoad(t *testing.T) {
 	}
 	const long = "INSERT INTO t VALUES ('"
 	withServer(t, map[string]func(fixture){
+		"a failure locks the loader": func(f fixture) {
+			of := f.site("changed", "SET PASSWORD = PASSWORD('Another-one-1')")
+			_, err := f.load(of, "NONSENSE;\n")
+			f.fails(err, "failed to load")
+			f.expect("SELECT DISTINCT priv LIKE '%account_locked__true%' FROM mysql.global_priv WHERE user LIKE '"+loaderPrefix(of.Name)+"%'", "1")
+		},
 		"rows of other tools": loads(table+"insert  into t values ('utf8mb4_0900_bin');\nINSERT INTO t VALUES -- it's a comment\n\t('utf8mb4_0900_bin');\nUSE old;\n",
 			"SELECT x FROM t", "utf8mb4_0900_bin|utf8mb4_0900_bin"),
 		"line breaks in a value": loads(table+"INSERT INTO t VALUES ('it\\'s;\nUse butter;\nStir.');\nUSE old;\n", "SELECT x FROM t", `it's;\nUse butter;\nStir.`),
