@@ -67,8 +67,11 @@ func (h Homes) RemoveRoot(s *site.Site, others []*site.Site) error {
 	defer dir.Close()
 	root := s.RelativeRoot()
 	spared, whole := site.Spared(root, h.Roots(others))
+	if whole {
+		return nil
+	}
 	content, err := OpenContent(filepath.Join("/", h.Root, s.DocumentRoot()))
-	if whole || err != nil { // it is missing, or behind a link that may lead to another site's files
+	if err != nil { // it is missing, or behind a link that may lead to another site's files
 		return nil
 	}
 	defer content.Close()
