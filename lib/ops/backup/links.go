@@ -197,7 +197,7 @@ func (r *Recovery) restoreBehind(s *site.Site, target, rest, to string, replace 
 		return errors.Join(err, r.notFound(from))
 	}
 	found := copies[from]
-	if to != "" && path.IsAbs(to) {
+	if path.IsAbs(to) {
 		return r.restoreOutside(s, found, path.Clean(to))
 	}
 	if err := onlyRoot(r.onDisk(path.Dir(target))); err != nil {
@@ -215,16 +215,14 @@ func (r *Recovery) restoreBehind(s *site.Site, target, rest, to string, replace 
 			return errors.Join(err, fault.New(fault.Failed, "%s did not belong to user %s", target, s.User))
 		}
 		if !r.exists(from) && to == "" {
-			r.Notef("restored %s: %s", r.onDisk(from), describe(found))
-			return r.putBack(stage.path(from), &around, name)
+			return r.noteRestored(r.onDisk(from), found, r.putBack(stage.path(from), &around, name))
 		}
 		if replace && stage.damaged != nil {
 			return fault.Errorf("nothing was replaced: %w", stage.damaged)
 		}
 		aside := r.freeName(&around, map[bool]string{true: replacedPrefix, false: recoveredPrefix}[replace], r.Now())
 		if err := errors.Join(os.Chmod(stage.path(around.Dir), 0o700), r.putBack(stage.path(around.Dir), &around, aside)); err != nil || !replace {
-			r.Notef("restored %s: %s", r.onDisk(around.Dir, aside, name), describe(found))
-			return err
+			return r.noteRestored(r.onDisk(around.Dir, aside, name), found, err)
 		}
 		if err := r.homes.Exchange(&around, aside, []string{name}); err != nil {
 			return err
@@ -233,6 +231,14 @@ func (r *Recovery) restoreBehind(s *site.Site, target, rest, to string, replace 
 		r.Notef("replaced %s: %s; the previous files are in %s", r.onDisk(from), describe(found), r.onDisk(around.Dir, aside))
 		return nil
 	}, found)
+}
+
+// noteRestored says where a copy has been restored, unless that has failed. It returns err.
+func (r *Recovery) noteRestored(at string, found snapshot.Copy, err error) error {
+	if err == nil {
+		r.Notef("restored %s: %s", at, describe(found))
+	}
+	return err
 }
 
 // restoreFollowed restores the directories in backup.follow that are missing or empty, and returns their number.
@@ -262,7 +268,7 @@ func (r *Recovery) restoreFollowed() (n int, failed fault.List) {
 			if info, statErr := os.Stat(stage.path(dir)); err == nil && statErr == nil {
 				owner := info.Sys().(*syscall.Stat_t)
 				err = errors.Join(os.Chown(r.onDisk(dir), int(owner.Uid), int(owner.Gid)), os.Chmod(r.onDisk(dir), info.Mode()))
-				r.Notef("restored %s: %s", r.onDisk(dir), describe(found))
+				return r.noteRestored(r.onDisk(dir), found, err)
 			}
 			return err
 		}, found))
