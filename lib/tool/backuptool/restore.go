@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"strings"
+	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/database"
@@ -134,13 +135,11 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 	}
 	switch s = r.Resolved(s); {
 	case v.Until != "":
-		until, err := input.Moment(v.Until, c.Now().Local())
-		if err != nil {
+		var until time.Time
+		if until, err = input.Moment(v.Until, c.Now().Local()); err != nil {
 			return fault.New(fault.Usage, "--until: %w", err)
 		}
-		if err := r.DatabaseUntil(of, database.Request{Tables: v.Table, Replace: v.Replace}, until); err != nil {
-			return err
-		}
+		err = r.DatabaseUntil(of, database.Request{Tables: v.Table, Replace: v.Replace}, until)
 	case v.isDatabase():
 		err = r.Database(of, database.Request{Dump: v.Dump, Tables: v.Table, Replace: v.Replace})
 	case v.Replace:
