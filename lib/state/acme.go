@@ -148,15 +148,14 @@ func (s *Store) DNSProviders(ctx context.Context) (map[string]certorder.Provider
 	return objects[certorder.Provider](ctx, s, `SELECT zone, provider FROM dns_provider`)
 }
 
-// SetDNSProviders gives zones a provider, or with nil removes theirs. Failing certificates are looked at again at once.
-func (s *Store) SetDNSProviders(ctx context.Context, zones []string, p *certorder.Provider) error {
+// SetDNSProviders gives zones their entries in providers, or none. Failing certificates are looked at again at once.
+func (s *Store) SetDNSProviders(ctx context.Context, zones []string, providers map[string]certorder.Provider) error {
 	return s.update(ctx, func(t *tx) error {
 		for _, zone := range zones {
 			var err error
-			if p == nil {
+			if own, has := providers[zone]; !has {
 				err = t.exec(`DELETE FROM dns_provider WHERE zone = ?`, zone)
 			} else {
-				own := *p
 				own.Zone = zone
 				err = t.exec(`INSERT INTO dns_provider (zone, provider) VALUES (?1, ?2) ON CONFLICT DO UPDATE SET provider = ?2`, zone, jsonText{&own})
 			}

@@ -69,10 +69,10 @@ func (v *providerSetVerb) Run(c *cli.Context, server *local.Server) (err error) 
 		return err
 	}
 	former := providers[v.Zones[0]]
-	p.Wait = cmp.Or(v.Propagation, former.Wait, defaultWait)
 	isSame := !slices.ContainsFunc(v.Zones, func(zone string) bool {
 		return providers[zone].Name != p.Name || !maps.Equal(providers[zone].Environment, former.Environment)
 	})
+	keep := v.Credentials == "" && (p.Name != certorder.Cloudflare || isSame && v.Propagation != 0)
 	switch {
 	case v.Credentials != "":
 		text, source, err := c.ReadInput(v.Credentials, maxCredentials)
@@ -82,15 +82,21 @@ func (v *providerSetVerb) Run(c *cli.Context, server *local.Server) (err error) 
 		if err := p.SetCredentials(string(text)); err != nil {
 			return fault.Errorf("%s: %w", source, err)
 		}
-	case isSame && (p.Name != certorder.Cloudflare || v.Propagation != 0):
-		p.Environment = former.Environment
-	case p.Name == certorder.Cloudflare:
+	case !keep:
 		token, err := c.ReadSecret("API token")
 		if err := cmp.Or(err, p.SetCredentials(token)); err != nil {
 			return err
 		}
 	}
-	if err := server.Store.SetDNSProviders(c, v.Zones, p); err != nil {
+	for _, zone := range v.Zones {
+		own, before := *p, providers[zone]
+		own.Wait = cmp.Or(v.Propagation, before.Wait, former.Wait, defaultWait)
+		if keep && (before.Name == p.Name || before.Name != certorder.Cloudflare) { // No program gets Cloudflare's token.
+			own.Environment = before.Environment
+		}
+		providers[zone] = own
+	}
+	if err := server.Store.SetDNSProviders(c, v.Zones, providers); err != nil {
 		return err
 	}
 	server.Poke()
