@@ -55,6 +55,9 @@ func Values(c Config) map[string]any {
 	return values
 }
 
+// bracketedList matches a pair of brackets around a whole list. Other brackets belong to patterns such as [Cc]ache.
+var bracketedList = input.Pattern(`^\s*\[((?:[^][]|\[[^][]*\])*)\]\s*$`)
+
 // value converts a text, as it is typed on a command line, to the key's type. The items of a list are separated by
 // commas or spaces. A text that does not fit the type is returned unchanged, for set to refuse.
 func (k Key) value(text string) any {
@@ -69,7 +72,10 @@ func (k Key) value(text string) any {
 		}
 	case "list":
 		list := []any{}
-		for _, item := range strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(", \t\n[]\"", r) }) {
+		if m := bracketedList().FindStringSubmatch(text); m != nil {
+			text = m[1]
+		}
+		for _, item := range strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(", \t\n\"", r) }) {
 			list = append(list, item)
 		}
 		return list
