@@ -226,3 +226,12 @@ func TestLoadReadsTheFile(t *testing.T) {
 		t.Errorf("got %+v, %v", c, err)
 	}
 }
+
+func TestPathsAreAbsolute(t *testing.T) {
+	c := Default()
+	for key, path := range c.Paths() {
+		if !strings.HasPrefix(path, "/") {
+			t.Errorf("%s is %q", key, path)
+		}
+	}
+}

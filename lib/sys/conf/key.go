@@ -225,11 +225,11 @@ func comment(text string) string {
 	return b.String() + line + "\n"
 }
 
-// Paths returns the settings that name a file or directory and are set, by key.
+// Paths returns the settings that name one file or directory and are set, by key.
 func (c *Config) Paths() map[string]string {
 	paths := map[string]string{}
 	for _, k := range keys(c) {
-		if k.tag.Get("rule") == "path" && k.field.String() != "" {
+		if k.tag.Get("rule") == "path" && k.Type != "list" && k.field.String() != "" {
 			paths[k.Name] = k.field.String()
 		}
 	}
