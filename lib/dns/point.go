@@ -52,7 +52,7 @@ func (z *Zone) IsMailHost(sets []Set, name string) bool {
 			if set.Type != "MX" {
 				break
 			}
-			if host, inZone := relativeName(strings.TrimSuffix(data[strings.LastIndexByte(data, ' ')+1:], "."), z.Name); inZone {
+			if host, inZone := relativeName(Target(data), z.Name); inZone {
 				if a := contents.followAliases(host)["A"]; host == name || a != nil && a.Name == name {
 					return true
 				}

@@ -26,13 +26,13 @@ func (m *Managers) follow(zone string, list []Set) {
 	for _, set := range list {
 		for _, data := range set.Data {
 			if set.Type == "NS" || set.Type == "MX" {
-				servers[data[strings.LastIndexByte(data, ' ')+1:]] = true
+				servers[Target(data)] = true
 			}
 		}
 	}
 	for i := range list {
 		set := &list[i]
-		isServer := set.Type == addressType(m.Present[0]) && len(m.Absent) > 0 && servers[strings.TrimPrefix(set.Name+".", Apex+".")+zone+"."]
+		isServer := set.Type == addressType(m.Present[0]) && len(m.Absent) > 0 && servers[fullName(set.Name, zone)]
 		if !isServer && set.Type != "TXT" {
 			continue
 		}

@@ -10,7 +10,7 @@ func TestRecordsFollowTakeover(t *testing.T) {
 	old, manager, standby := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("192.0.2.3")
 	long := "v=spf1 ip4:192.0.2.1 a:" + strings.Repeat("a", 225) + " -all"
 	zone := &Zone{Name: "example.org", Imported: true, Sets: []Set{
-		{Name: Apex, Type: "MX", Data: []string{"10 mail.example.org."}},
+		{Name: Apex, Type: "MX", Data: []string{"10 Mail.Example.ORG."}},
 		{Name: "mail", Type: "A", Data: []string{"192.0.2.1"}},
 		{Name: "other", Type: "A", Data: []string{"192.0.2.1"}},
 		{Name: Apex, Type: "TXT", Data: []string{`"v=spf1 mx ip4:192.0.2.1 ~all"`}},
@@ -31,6 +31,9 @@ func TestRecordsFollowTakeover(t *testing.T) {
 		if !strings.Contains(text(1), want) {
 			t.Errorf("no %q in:\n%s", want, text(1))
 		}
+	}
+	if !zone.IsMailHost(zone.Sets, "mail") {
+		t.Error("the MX record does not lead to mail")
 	}
 	if zone.Sets[1].Data[0] != "192.0.2.1" {
 		t.Error("the stored zone was changed")
