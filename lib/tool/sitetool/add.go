@@ -115,8 +115,6 @@ func (v *addVerb) requests(c *cli.Context) ([]plan.Request, error) {
 		return nil, fault.Hint(err, "list one site per line, as described in iwx-site-create(7); use - for standard input")
 	}
 
-	v.PHPSet = slices.Clip(v.PHPSet) // Each line appends to a copy.
-
 	// Each line is a site. Empty lines and comments have no words.
 	var list []plan.Request
 	var wrong fault.List
@@ -167,7 +165,7 @@ func readWords(settings *plan.Settings, words []string) error {
 		case *string:
 			*field = value
 		case *[]string:
-			*field = append(*field, value)
+			*field = append(slices.Clip(*field), value) // All lines share the values of the flags.
 		}
 	}
 	return nil

@@ -16,3 +16,13 @@ func TestSitesFromDocument(t *testing.T) {
 		t.Errorf("%+v, %v", list, err)
 	}
 }
+
+func TestLinesKeepTheirOwnRules(t *testing.T) {
+	c := &cli.Context{Context: t.Context(), Stdin: strings.NewReader("a.example cache-ignore=a\nb.example cache-ignore=b\n")}
+	v := &addVerb{From: "-"}
+	v.CacheIgnore = append(make([]string, 0, 4), "all")
+	list, err := v.requests(c)
+	if err != nil || !slices.Equal(list[0].CacheIgnore, []string{"all", "a"}) {
+		t.Errorf("%+v, %v", list, err)
+	}
+}
