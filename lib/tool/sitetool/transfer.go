@@ -122,8 +122,16 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 	options.Options = accounts.Options{DryRun: v.DryRun, Await: v.Wanted(), ConfirmMail: func() error {
 		return c.Confirm(v.Yes.Yes, accounts.FirstMail)
 	}}
+	table := cli.Table[importedItem]{Singular: "item", Plural: "items", Columns: []cli.Column[importedItem]{
+		{Name: "archive", Value: func(i importedItem) any { return i.archive }, Detail: len(files) == 1},
+		{Name: "action", Value: func(i importedItem) any { return i.Action }},
+		{Name: "kind", Value: func(i importedItem) any { return i.Kind }},
+		{Name: "name", Value: func(i importedItem) any { return i.Name }},
+		{Name: "detail", Value: func(i importedItem) any { return i.Detail }, Wrap: true},
+	}}
 	var err error
-	if options.Share, err = site.ParseAliases("", v.Share); err != nil {
+	options.Share, err = site.ParseAliases("", v.Share)
+	if err := cmp.Or(err, table.Check(v.Output)); err != nil {
 		return err
 	}
 	server, err := open(c)
@@ -167,13 +175,7 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 		}
 	}
 	if rows != nil && (v.DryRun || !v.Human()) {
-		failed.Add(cli.Table[importedItem]{Singular: "item", Plural: "items", Columns: []cli.Column[importedItem]{
-			{Name: "archive", Value: func(i importedItem) any { return i.archive }, Detail: len(files) == 1},
-			{Name: "action", Value: func(i importedItem) any { return i.Action }},
-			{Name: "kind", Value: func(i importedItem) any { return i.Kind }},
-			{Name: "name", Value: func(i importedItem) any { return i.Name }},
-			{Name: "detail", Value: func(i importedItem) any { return i.Detail }, Wrap: true},
-		}}.Write(c, v.Output, rows))
+		failed.Add(table.Write(c, v.Output, rows))
 	}
 	failed.Add(finish(c, importer, v.Flags))
 	if importer.Repeated != nil && importer.Editor == nil && !v.DryRun {
