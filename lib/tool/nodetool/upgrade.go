@@ -14,7 +14,7 @@ type upgradeVerb struct {
 	KeepConfig bool          `help:"Keep edited configuration files instead of stopping when dpkg asks about one."`
 	Timeout    time.Duration `aliases:"wait-timeout" default:"30m" placeholder:"TIME" help:"How long to wait for each step."`
 	DryRun     bool          `xor:"dry" help:"Run the checks and show the plan."`
-	Follow     bool          `xor:"mode" help:"Show the progress of the current run, or why the last one stopped."`
+	Follow     bool          `xor:"mode" journal:"no" help:"Show the progress of the current run, or why the last one stopped."`
 	Cancel     bool          `xor:"mode,dry" help:"Stop the current run, or dismiss the error of the last one."`
 	cli.Except
 	cli.Yes
