@@ -76,9 +76,6 @@ func (v *probeVerb) Run(c *cli.Context, b *balancing) error {
 		})
 	}
 	all.Wait()
-	if len(list) == 0 && v.Human() {
-		c.Notef("nothing to probe: iwx-lb list")
-	}
 	if err := probeTable().Write(c, v.Output, list); err != nil {
 		return err
 	}
@@ -98,7 +95,7 @@ func (v *probeVerb) Run(c *cli.Context, b *balancing) error {
 
 // probeTable returns the columns of a probe.
 func probeTable() cli.Table[probed] {
-	return cli.Table[probed]{Singular: "probe", Plural: "probes", Columns: []cli.Column[probed]{
+	return cli.Table[probed]{Singular: "probe", Plural: "probes", Empty: "nothing to probe: iwx-lb list", Columns: []cli.Column[probed]{
 		{Name: "service", Value: func(p probed) any { return p.policy.Name() }},
 		{Name: "vip", Value: func(p probed) any { return p.policy.VIP.String() }},
 		{Name: "server", Value: func(p probed) any { return p.server }},
