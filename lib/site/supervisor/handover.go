@@ -13,11 +13,8 @@ import (
 // storedName is the name under which systemd keeps the sockets; see FDSTORE in sd_notify(3).
 const storedName = "FDNAME=sockets"
 
-// storeSockets has systemd keep all sockets for the next process, so that requests wait during a restart instead of
-// being refused. If the unit is only stopped, systemd closes them. The caller holds the lock.
-func (s *Supervisor) storeSockets() {
-	const perMessage = 250 // SCM_MAX_FD is 253.
-	var fds []int
+// listening returns the file descriptors of all sockets of the services. The caller holds the lock.
+func (s *Supervisor) listening() (fds []int) {
 	for _, svc := range s.services {
 		if svc.socket != nil {
 			fds = append(fds, int(svc.socket.Fd()))
@@ -26,7 +23,14 @@ func (s *Supervisor) storeSockets() {
 			_ = sockets.Control(conn, func(fd int) error { fds = append(fds, fd); return nil }) // It fails only if the socket is closed.
 		}
 	}
-	for some := range slices.Chunk(fds, perMessage) {
+	return fds
+}
+
+// storeSockets has systemd keep all sockets for the next process, so that requests wait during a restart instead of
+// being refused. If the unit is only stopped, systemd closes them. The caller holds the lock.
+func (s *Supervisor) storeSockets() {
+	const perMessage = 250 // SCM_MAX_FD is 253.
+	for some := range slices.Chunk(s.listening(), perMessage) {
 		s.notify("FDSTORE=1\nFDPOLL=0\n"+storedName, some...)
 	}
 }

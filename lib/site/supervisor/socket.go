@@ -114,17 +114,17 @@ func (s *Supervisor) closeSocket(svc *service) {
 }
 
 // Restart replaces this process with the installed version of the daemon. The sockets stay open, so that no
-// request fails, and the new daemon stops the services of this one. It returns only on an error.
+// request is refused, and the new daemon stops the services of this one. It returns only on an error.
 func (s *Supervisor) Restart(program string, args, environ []string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	syscall.ForkLock.Lock() // a service that is still starting must not inherit the sockets of the others
 	defer syscall.ForkLock.Unlock()
-	for fd := range s.sockets {
+	for _, fd := range s.listening() {
 		if _, err := unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0); err != nil {
 			return os.NewSyscallError("fcntl", err)
 		}
-		defer unix.CloseOnExec(int(fd))
+		defer unix.CloseOnExec(fd)
 	}
 	return &fs.PathError{Op: "exec", Path: program, Err: unix.Exec(program, append([]string{program}, args...), environ)}
 }
