@@ -8,6 +8,9 @@ import (
 	"regexp/syntax"
 	"slices"
 	"strings"
+
+	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // Rule is a directive that closes something, or that has a password asked for it.
@@ -55,7 +58,8 @@ func (r *Rule) InForce(vhost string) bool {
 		}
 	}
 	shown := func(path string) bool { return !strings.Contains(path, "/.") }
-	return r.Pattern != "" && (strings.Contains(vhost, `"`+r.Pattern+`"`) || !slices.ContainsFunc(examplesMatching(r.Pattern), shown))
+	examples := examplesMatching(r.Pattern)
+	return r.Pattern != "" && (strings.Contains(vhost, `"`+r.Pattern+`"`) || examples != nil && !slices.ContainsFunc(examples, shown))
 }
 
 // closingRules returns the directives in list that deny access or ask for a password, also those within
@@ -81,8 +85,8 @@ func closingRules(dir string, list []directive) (rules []Rule) {
 			hasConditions = true
 			continue
 		case "rewriterule":
-			pattern = rewritePattern(dir, d.firstArg())
-			if hasConditions {
+			pattern = lists.Join(alternatives(d.firstArg()), "|", func(one string) string { return rewritePattern(dir, one) })
+			if hasConditions || strings.HasPrefix(d.firstArg(), "!") {
 				pattern = ""
 			}
 			hasConditions = false
@@ -96,7 +100,9 @@ func closingRules(dir string, list []directive) (rules []Rule) {
 			if sectionPattern = lastArg; d.name == "files" && len(d.args) == 1 {
 				sectionPattern = "^" + strings.NewReplacer(`\*`, "[^/]*", `\?`, "[^/]").Replace(regexp.QuoteMeta(lastArg)) + "$"
 			}
-			sectionPattern = everything + "(.*/)?" + fileNamePattern(sectionPattern)
+			sectionPattern = lists.Join(alternatives(sectionPattern), "|", func(one string) string {
+				return everything + "(.*/)?" + fileNamePattern(one)
+			})
 		case "location", "locationmatch":
 			sectionPattern = locationPattern(d)
 		case "if", "elseif", "else", "limit", "limitexcept", "limit_except", "directory", "directorymatch",
@@ -169,6 +175,25 @@ func fileNamePattern(pattern string) string {
 		rest += "[^/]*"
 	}
 	return rest + "$"
+}
+
+// regexpToken matches an escape, a character class, or any other character of a regular expression.
+var regexpToken = input.Pattern(`\\.|\[\^?\]?(\\.|[^]])*\]|.`)
+
+// alternatives splits a pattern such as ^a$|^b$, whose anchors have to be converted one by one.
+func alternatives(pattern string) (list []string) {
+	start, depth, anchored := 0, 0, strings.Contains("|"+pattern, "|^")
+	for _, at := range regexpToken().FindAllStringIndex(pattern, -1) {
+		switch token := pattern[at[0]]; {
+		case token == '(':
+			depth++
+		case token == ')':
+			depth--
+		case token == '|' && depth == 0 && anchored:
+			list, start = append(list, pattern[start:at[0]]), at[1]
+		}
+	}
+	return append(list, pattern[start:])
 }
 
 // grouped puts alternatives in parentheses.

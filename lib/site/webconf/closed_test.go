@@ -22,6 +22,10 @@ func TestRules(t *testing.T) {
 		"<Files *.sql>\nRequire all denied\n</Files>":             `Require all denied (a/.htaccess:2) ^/a/(.*/)?[^/]*\.sql$ in force`,
 		"<FilesMatch \"^(a|b)\">\nDeny from all\n</FilesMatch>":   "Deny from all (a/.htaccess:2) ^/a/(.*/)?(?:(a|b))[^/]*$ in force",
 		"<Location>\nDeny from all\n</Location>":                  "Deny from all (a/.htaccess:2)  in force", // a mistake of the site's user
+		"RewriteRule ^x/|^(y|z)/ - [F]":                           "RewriteRule ^x/|^(y|z)/ - [F] (a/.htaccess:1) ^/a/x/|^/a/(?:(y|z)/)",
+		"<FilesMatch ^x$|^y$>\nDeny from all\n</FilesMatch>":      "Deny from all (a/.htaccess:2) ^/a/(.*/)?x$|^/a/(.*/)?y$ in force",
+		"RewriteRule !^public/ - [F]":                             "RewriteRule !^public/ - [F] (a/.htaccess:1) ",
+		"RewriteRule ^x++ - [F]":                                  "RewriteRule ^x++ - [F] (a/.htaccess:1) ^/a/(?:x++)",
 		"php_flag engine off":                                     `php_flag engine off (a/.htaccess:1) ^/a/.*\.ph(p|tml|ar)(/|$)`,
 		"RedirectMatch 404 /\\.git":                               `RedirectMatch 404 /\.git (a/.htaccess:1) /\.git in force`, // as with every site
 		"RedirectMatch 404 ^/known/":                              "RedirectMatch 404 ^/known/ (a/.htaccess:1) ^/known/ in force",
