@@ -122,15 +122,9 @@ func (h *Hub) Serve(ctx context.Context, dir string) error {
 		return err
 	}
 	defer l.Close()
-	defer context.AfterFunc(ctx, func() { l.Close() })()
 	starting, cancel := context.WithTimeout(ctx, reconnectWait-AnswerWait)
 	defer cancel()
-	for ctx.Err() == nil {
-		conn, err := l.AcceptUnix()
-		if err != nil {
-			_ = wait.Sleep(ctx, 100*time.Millisecond) // There may be too many open files.
-			continue
-		}
+	for conn := range sockets.Accepted(ctx, l) {
 		limit := AnswerWait
 		if starting.Err() == nil {
 			limit = reconnectWait
@@ -138,7 +132,7 @@ func (h *Hub) Serve(ctx context.Context, dir string) error {
 		go func() {
 			defer conn.Close()
 			defer context.AfterFunc(ctx, func() { conn.Close() })()
-			if err := panics.Try(h.Log, "call of a tool", func() error { return h.relay(ctx, conn, limit) }); err != nil {
+			if err := panics.Try(h.Log, "call of a tool", func() error { return h.relay(ctx, conn.(*net.UnixConn), limit) }); err != nil {
 				h.Log.Debug("a call of a tool has failed", "error", err)
 			}
 		}()

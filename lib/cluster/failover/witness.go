@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/panics"
-	"iwx/lib/sys/wait"
+	"iwx/lib/sys/sockets"
 )
 
 // Nodes have no other connection to each other, so the standby and the witness listen on a TCP port for three short
@@ -141,19 +141,13 @@ func (o *Observer) Testify(r Request) Testimony {
 
 // Serve answers the other servers of the ring on l until ctx ends.
 func (o *Observer) Serve(ctx context.Context, l net.Listener, ring Ring) {
-	defer context.AfterFunc(ctx, func() { l.Close() })()
 	var running sync.WaitGroup
 	defer running.Wait()
 	busy := map[netip.Addr]chan struct{}{} // limits the connections from each
 	for _, s := range ring.Servers {
 		busy[s.Address] = make(chan struct{}, 16)
 	}
-	for ctx.Err() == nil {
-		conn, err := l.Accept()
-		if err != nil {
-			_ = wait.Sleep(ctx, time.Second)
-			continue
-		}
+	for conn := range sockets.Accepted(ctx, l) {
 		from := busy[conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()]
 		select {
 		case from <- struct{}{}:

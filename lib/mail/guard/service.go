@@ -13,7 +13,6 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -205,7 +204,11 @@ func (s *Service) Serve(ctx context.Context, at Endpoints) error {
 		open.Go(func() { _ = panics.Try(s.Log, "mail quota", func() error { return s.serveQuota(ctx, postfix, &open) }) })
 	}
 	server := &http.Server{Handler: panics.Handler(s.Log, s), ErrorLog: panics.ErrorLog(s.Log)}
-	err = sockets.ServeHTTP(ctx, server, func() error { return server.Serve(restricted{l, []uint32{0, dovecot.UID}}) })
+	gate := sockets.Gate{Listener: l, Admits: func(conn net.Conn) bool {
+		uid, found := sockets.PeerUser(conn)
+		return found && (uid == 0 || uid == dovecot.UID)
+	}}
+	err = sockets.ServeHTTP(ctx, server, func() error { return server.Serve(gate) })
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
 	}
@@ -214,11 +217,7 @@ func (s *Service) Serve(ctx context.Context, at Endpoints) error {
 
 // serveQuota answers Postfix until l is closed.
 func (s *Service) serveQuota(ctx context.Context, l net.Listener, open *sync.WaitGroup) error {
-	for {
-		conn, err := l.Accept()
-		if err != nil {
-			return err
-		}
+	for conn := range sockets.Accepted(ctx, l) {
 		open.Go(func() {
 			defer conn.Close()
 			defer context.AfterFunc(ctx, func() { conn.Close() })()
@@ -234,6 +233,7 @@ func (s *Service) serveQuota(ctx context.Context, l net.Listener, open *sync.Wai
 			})
 		})
 	}
+	return nil
 }
 
 // ServeHTTP answers a Question in JSON, whose kind is the parameter "command".
@@ -246,26 +246,6 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	q.Kind = r.URL.Query().Get("command")
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(s.Answer(r.Context(), q))
-}
-
-// restricted is a loopback listener that accepts only certain users.
-type restricted struct {
-	net.Listener
-	users []uint32
-}
-
-// Accept implements net.Listener.
-func (l restricted) Accept() (net.Conn, error) {
-	for {
-		conn, err := l.Listener.Accept()
-		if err != nil {
-			return nil, err
-		}
-		if uid, found := sockets.PeerUser(conn); found && slices.Contains(l.users, uid) {
-			return conn, nil
-		}
-		conn.Close()
-	}
 }
 
 // Ask puts a question to the Service at an address of this server.

@@ -16,7 +16,6 @@ import (
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/sockets"
-	"iwx/lib/sys/wait"
 )
 
 // MaxPerUser is how many connections one user can have open, which is also the highest php.max_children. Each takes
@@ -45,17 +44,11 @@ type Forwarder struct {
 // Serve accepts connections until ctx ends, and then waits until the open ones have ended.
 func (f *Forwarder) Serve(ctx context.Context, listener *net.UnixListener) error {
 	f.open = map[uint32]int{}
-	context.AfterFunc(ctx, func() { listener.Close() })
 	var connections sync.WaitGroup
-	for ctx.Err() == nil {
-		client, err := listener.AcceptUnix()
-		if err != nil {
-			_ = wait.Sleep(ctx, 10*time.Millisecond) // out of file descriptors, or closed
-			continue
-		}
+	for client := range sockets.Accepted(ctx, listener) {
 		connections.Go(func() {
 			defer client.Close()
-			_ = panics.Try(f.Log, "forward a connection", func() error { return f.forward(client) }) // the client sees the error
+			_ = panics.Try(f.Log, "forward a connection", func() error { return f.forward(client.(*net.UnixConn)) }) // the client sees the error
 		})
 	}
 	connections.Wait()

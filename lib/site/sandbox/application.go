@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/wait"
 )
 
@@ -24,14 +25,8 @@ const closing = "\r\nConnection: close\r\n"
 // serveApplication is serve for a web application. Once ctx ends, it waits up to Drain for requests, but not for
 // WebSockets: the application closes those when it is told to stop.
 func (r *Relay) serveApplication(ctx context.Context) error {
-	context.AfterFunc(ctx, func() { r.Listener.Close() })
 	var open atomic.Int64
-	for ctx.Err() == nil {
-		client, err := r.Listener.Accept()
-		if err != nil {
-			_ = wait.Sleep(ctx, 10*time.Millisecond) // It is out of file descriptors, or closed.
-			continue
-		}
+	for client := range sockets.Accepted(ctx, r.Listener) {
 		open.Add(1)
 		go panics.Catch(func() error {
 			release := sync.OnceFunc(func() { open.Add(-1) })

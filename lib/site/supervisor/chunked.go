@@ -3,6 +3,7 @@ package supervisor
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -13,13 +14,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/sockets"
 )
 
 // PHP reads no request body without a length. Apache can buffer a chunked body to find that, but applies no limit to
@@ -64,14 +65,8 @@ func (s *Supervisor) listenChunked(svc *service, inherited map[string]*os.File) 
 	}
 	svc.chunked = listener
 	go panics.Catch(func() error {
-		for places := make(chan struct{}, maxUploads); ; {
-			conn, err := listener.Accept()
-			if errors.Is(err, net.ErrClosed) {
-				return nil
-			} else if err != nil {
-				time.Sleep(10 * time.Millisecond) // out of file descriptors
-				continue
-			}
+		places := make(chan struct{}, maxUploads)
+		for conn := range sockets.Accepted(context.Background(), listener) {
 			var site *unit.Site
 			s.locked("receive an upload", func() { site = svc.site })
 			select {
@@ -86,6 +81,7 @@ func (s *Supervisor) listenChunked(svc *service, inherited map[string]*os.File) 
 				s.locked("refuse an upload", func() { s.countRefusals(site.Domain, 1) })
 			}
 		}
+		return nil
 	})
 	return nil
 }

@@ -18,6 +18,7 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/wait"
 )
 
@@ -206,14 +207,9 @@ func (s *Supervisor) accept(ctx context.Context, path string, mode fs.FileMode, 
 	if err != nil {
 		return err
 	}
-	context.AfterFunc(ctx, func() { listener.Close() })
 	ready()
-	for places := make(chan struct{}, 32); ctx.Err() == nil; {
-		conn, err := listener.Accept()
-		if err != nil {
-			time.Sleep(10 * time.Millisecond) // out of file descriptors, or closed
-			continue
-		}
+	places := make(chan struct{}, 32)
+	for conn := range sockets.Accepted(ctx, listener) {
 		places <- struct{}{}
 		go func() {
 			defer func() { <-places }()

@@ -260,14 +260,11 @@ func (t *trial) run(ctx context.Context, text string, attacks []attack) (open []
 		return nil, err
 	}
 	go panics.Catch(func() error {
-		for {
-			conn, err := l.Accept()
-			if err != nil {
-				return nil // it was closed
-			}
+		for conn := range sockets.Accepted(ctx, l) {
 			t.reached.Store(true)
 			conn.Close()
 		}
+		return nil
 	})
 
 	// Check that the server shows a page of the site. Otherwise every attack would fail.

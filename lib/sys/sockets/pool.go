@@ -198,14 +198,9 @@ type Limited struct {
 
 // Accept implements net.Listener.
 func (l *Limited) Accept() (net.Conn, error) {
-	for {
-		conn, err := l.Listener.Accept()
-		if err != nil {
-			return nil, err
-		}
-		if from := Peer(conn); l.Allows == nil || l.Allows(from) {
-			return l.pool.Add(conn, From(from, l.PerAddress, l.Total)), nil
-		}
-		conn.Close()
+	conn, err := Gate{l.Listener, func(conn net.Conn) bool { return l.Allows == nil || l.Allows(Peer(conn)) }}.Accept()
+	if err != nil {
+		return nil, err
 	}
+	return l.pool.Add(conn, From(Peer(conn), l.PerAddress, l.Total)), nil
 }

@@ -84,30 +84,12 @@ func (s *Service) Run(ctx context.Context) error {
 			return &pair, err
 		}},
 	}
-	err = sockets.ServeHTTP(ctx, server, func() error {
-		return server.ServeTLS(gate{l, func(peer netip.Addr) bool { return s.isServer(ctx, peer) }}, "", "")
-	})
+	gate := sockets.Gate{Listener: l, Admits: func(conn net.Conn) bool { return s.isServer(ctx, sockets.Peer(conn)) }}
+	err = sockets.ServeHTTP(ctx, server, func() error { return server.ServeTLS(gate, "", "") })
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
 	}
 	return err
-}
-
-// gate is a listener that closes the connections of strangers unread.
-type gate struct {
-	net.Listener
-	admit func(netip.Addr) bool
-}
-
-// Accept implements net.Listener.
-func (g gate) Accept() (net.Conn, error) {
-	for {
-		conn, err := g.Listener.Accept()
-		if err != nil || g.admit(sockets.Peer(conn)) {
-			return conn, err
-		}
-		conn.Close()
-	}
 }
 
 // isServer reports whether an address is that of the manager or a node.
