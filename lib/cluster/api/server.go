@@ -135,11 +135,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		TLSNextProto: map[string]func(*http.Server, *tls.Conn, http.Handler){}, // no HTTP/2
 		ErrorLog:     panics.ErrorLog(s.Log),
 	}
-	err := sockets.ServeHTTP(ctx, server, func() error { return server.ServeTLS(&pooledListener{l, s, ctx}, "", "") })
-	if errors.Is(err, http.ErrServerClosed) {
-		return nil
-	}
-	return err
+	return sockets.ServeHTTP(ctx, server, func() error { return server.ServeTLS(&pooledListener{l, s, ctx}, "", "") })
 }
 
 // peerKey is the key of a request's *rawConn in its context.

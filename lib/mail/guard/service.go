@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -208,11 +207,7 @@ func (s *Service) Serve(ctx context.Context, at Endpoints) error {
 		uid, found := sockets.PeerUser(conn)
 		return found && (uid == 0 || uid == dovecot.UID)
 	}}
-	err = sockets.ServeHTTP(ctx, server, func() error { return server.Serve(gate) })
-	if errors.Is(err, http.ErrServerClosed) {
-		return nil
-	}
-	return err
+	return sockets.ServeHTTP(ctx, server, func() error { return server.Serve(gate) })
 }
 
 // serveQuota answers Postfix until l is closed.

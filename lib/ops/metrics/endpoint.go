@@ -6,7 +6,6 @@ import (
 	"crypto/subtle"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -113,11 +112,7 @@ func (e *endpoint) run(ctx context.Context) error {
 	e.log.Info("answering Prometheus", "address", l.Addr())
 	daemon.Ready()
 	limited := &sockets.Limited{Listener: l, PerAddress: maxAddress, Total: maxConns}
-	err = sockets.ServeHTTP(ctx, server, func() error { return server.ServeTLS(limited, "", "") })
-	if errors.Is(err, http.ErrServerClosed) {
-		return nil
-	}
-	return err
+	return sockets.ServeHTTP(ctx, server, func() error { return server.ServeTLS(limited, "", "") })
 }
 
 // ServeHTTP serves /metrics to a client with the bearer token or a verified certificate. It compares hashes

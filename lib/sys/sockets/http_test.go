@@ -2,7 +2,6 @@ package sockets_test
 
 import (
 	"context"
-	"errors"
 	"net"
 	"net/http"
 	"sync/atomic"
@@ -33,7 +32,7 @@ func TestServeHTTPWaitsForHandlers(t *testing.T) {
 		}
 	}()
 	err = sockets.ServeHTTP(ctx, server, func() error { return server.Serve(l) })
-	if !errors.Is(err, http.ErrServerClosed) {
+	if err != nil {
 		t.Fatal(err)
 	}
 	if !ended {
@@ -63,7 +62,7 @@ func TestServeHTTPWaitsForConnState(t *testing.T) {
 		}
 	}()
 	err = sockets.ServeHTTP(ctx, server, func() error { return server.Serve(l) })
-	if !errors.Is(err, http.ErrServerClosed) {
+	if err != nil {
 		t.Fatal(err)
 	}
 	if !ended.Load() {
@@ -94,7 +93,7 @@ func TestServeHTTPHijacked(t *testing.T) {
 	go func() { ended <- sockets.ServeHTTP(ctx, server, func() error { return server.Serve(l) }) }()
 	select {
 	case err := <-ended:
-		if !errors.Is(err, http.ErrServerClosed) {
+		if err != nil {
 			t.Fatal(err)
 		}
 	case <-time.After(testenv.Wait()):

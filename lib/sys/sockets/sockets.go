@@ -188,7 +188,7 @@ func parseAddress(text string) (netip.AddrPort, error) {
 
 // ServeHTTP calls serve, a method Serve of the server, until ctx is done. It then closes all
 // connections, and returns when all handlers and calls of ConnState have ended: the caller
-// can close what they use. It returns the error of serve, http.ErrServerClosed after ctx.
+// can close what they use. It returns the error of serve, or nil if ctx has ended it.
 func ServeHTTP(ctx context.Context, server *http.Server, serve func() error) error {
 	var open sync.WaitGroup
 	follow := server.ConnState
@@ -212,6 +212,9 @@ func ServeHTTP(ctx context.Context, server *http.Server, serve func() error) err
 	stop()
 	<-closed
 	open.Wait()
+	if errors.Is(err, http.ErrServerClosed) {
+		return nil
+	}
 	return err
 }
 

@@ -88,10 +88,7 @@ func Serve(ctx context.Context, dir string, d Daemon, log *slog.Logger, ready fu
 		ReadTimeout: readLimit, BaseContext: func(net.Listener) context.Context { return ctx },
 	}
 	ready()
-	if err := sockets.ServeHTTP(ctx, server, func() error { return server.Serve(l) }); !errors.Is(err, http.ErrServerClosed) {
-		return fmt.Errorf("control socket: %w", err)
-	}
-	return nil
+	return fault.Wrap(sockets.ServeHTTP(ctx, server, func() error { return server.Serve(l) }), "control socket")
 }
 
 // Status returns the report of the daemon with the run directory dir. If none runs there, the error has

@@ -85,11 +85,7 @@ func (s *Service) Run(ctx context.Context) error {
 		}},
 	}
 	gate := sockets.Gate{Listener: l, Admits: func(conn net.Conn) bool { return s.isServer(ctx, sockets.Peer(conn)) }}
-	err = sockets.ServeHTTP(ctx, server, func() error { return server.ServeTLS(gate, "", "") })
-	if errors.Is(err, http.ErrServerClosed) {
-		return nil
-	}
-	return err
+	return sockets.ServeHTTP(ctx, server, func() error { return server.ServeTLS(gate, "", "") })
 }
 
 // isServer reports whether an address is that of the manager or a node.
