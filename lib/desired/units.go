@@ -6,7 +6,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"sync"
 	"time"
 
 	"iwx/lib/local"
@@ -112,22 +111,17 @@ func RefreshUnits(ctx context.Context, server *local.Server) (refreshed int, err
 func unreachableTargets(ctx context.Context, root string, specs []site.Spec) (list []site.Drift) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	results := make([]error, len(specs))
-	var dials sync.WaitGroup
-	for i := range specs {
-		if network, address := specs[i].ProxyAddress(root); address != "" && !specs[i].Suspended {
-			dials.Go(func() {
-				results[i] = panics.Catch(func() error {
-					conn, err := new(net.Dialer).DialContext(ctx, network, address)
-					if err != nil {
-						return errors.Unwrap(err)
-					}
-					return conn.Close()
-				})
-			})
+	results := panics.Each(len(specs), len(specs), func(i int) error {
+		network, address := specs[i].ProxyAddress(root)
+		if address == "" || specs[i].Suspended {
+			return nil
 		}
-	}
-	dials.Wait()
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		if err != nil {
+			return errors.Unwrap(err)
+		}
+		return conn.Close()
+	})
 	for i, err := range results {
 		if err != nil {
 			list = append(list, site.Drift{Domain: specs[i].Domain, Description: "its application at " + specs[i].Proxy + " cannot be reached: " + err.Error()})

@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"sync"
 	"time"
 
 	"iwx/lib/converge"
@@ -26,12 +25,7 @@ func (a *Applier) Take(ctx context.Context, items []converge.Item) error {
 	if err != nil {
 		return err
 	}
-	failed := make([]error, len(items))
-	var asked sync.WaitGroup
-	for i, item := range items {
-		asked.Go(func() { failed[i] = panics.Catch(func() error { return a.awaitFree(ctx, here, item) }) })
-	}
-	asked.Wait()
+	failed := panics.Each(len(items), len(items), func(i int) error { return a.awaitFree(ctx, here, items[i]) })
 	if err := cmp.Or(failed...); err != nil {
 		return err
 	}

@@ -3,8 +3,6 @@ package logs
 import (
 	"context"
 	"errors"
-	"fmt"
-	"sync"
 	"time"
 
 	"iwx/lib/cluster"
@@ -23,23 +21,18 @@ func AskAll[A any](ctx context.Context, server *local.Server, service string, qu
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	all, failed := make([]A, len(nodes)+1), make([]error, len(nodes)+1)
-	var calls sync.WaitGroup
-	for i := range all {
+	all := make([]A, len(nodes)+1)
+	failed := panics.Each(len(all), len(all), func(i int) error {
 		name, node := server.Identity.Name, (*cluster.Node)(nil)
 		if i > 0 {
 			name, node = nodes[i-1].Name, &nodes[i-1]
 		}
-		calls.Go(func() {
-			err := panics.Catch(func() error { return channel.Ask(ctx, server.Run, node, service, question, &all[i]) })
-			if why := failure(all[i]); err != nil {
-				failed[i] = fmt.Errorf("%s: %w", name, err)
-			} else if why != "" {
-				failed[i] = fmt.Errorf("%s: %s", name, why)
-			}
-		})
-	}
-	calls.Wait()
+		err := channel.Ask(ctx, server.Run, node, service, question, &all[i])
+		if why := failure(all[i]); err == nil && why != "" {
+			err = errors.New(why)
+		}
+		return fault.Wrap(err, "%s", name)
+	})
 	for i := range all {
 		if failed[i] == nil {
 			answers = append(answers, all[i])

@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"sync"
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/channel"
@@ -56,19 +55,10 @@ func (here *Host) testStorageWithNodes() error {
 		return err
 	}
 	ended := here.AnnounceIfSlow("test the new storage with the nodes")
-	sharing, results := storage.Sharing{Command: command.Run, Dir: here.Run}, make([]error, len(nodes))
-	var tests sync.WaitGroup
-	slots := make(chan struct{}, 8)
-	for i := range nodes {
-		slots <- struct{}{}
-		tests.Go(func() {
-			defer func() { <-slots }()
-			results[i] = panics.Catch(func() error {
-				return sharing.FromManager(here.Ctx, own[share], theirs[share], here.writerOn(&nodes[i]))
-			})
-		})
-	}
-	tests.Wait()
+	sharing := storage.Sharing{Command: command.Run, Dir: here.Run}
+	results := panics.Each(len(nodes), 8, func(i int) error {
+		return sharing.FromManager(here.Ctx, own[share], theirs[share], here.writerOn(&nodes[i]))
+	})
 	ended()
 	var failures []string
 	for i, err := range results {

@@ -17,6 +17,7 @@ import (
 	"net/http"
 	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
 )
 
@@ -149,4 +150,16 @@ func placeIn(stack string) (place string) {
 		}
 	}
 	return place
+}
+
+// Each calls f concurrently for 0 to n-1, at most limit at a time, and returns the error or panic of each call.
+func Each(n, limit int, f func(i int) error) []error {
+	errs, turns := make([]error, n), make(chan struct{}, limit)
+	var calls sync.WaitGroup
+	for i := range n {
+		turns <- struct{}{}
+		calls.Go(func() { errs[i] = Catch(func() error { return f(i) }); <-turns })
+	}
+	calls.Wait()
+	return errs
 }

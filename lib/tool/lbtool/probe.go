@@ -2,7 +2,6 @@ package lbtool
 
 import (
 	"slices"
-	"sync"
 
 	"iwx/lib/cli"
 	"iwx/lib/condition"
@@ -66,16 +65,12 @@ func (v *probeVerb) Run(c *cli.Context, b *balancing) error {
 		}
 	}
 	prober := &health.Prober{Now: c.Now}
-	var all sync.WaitGroup
-	for i := range list {
-		all.Go(func() {
-			err := panics.Catch(func() error { list[i].Result = prober.Probe(c, list[i].Target); return nil })
-			if err != nil {
-				list[i].Result = health.Result{Outcome: health.Unprobed, Reason: err.Error(), At: c.Now()}
-			}
-		})
+	probe := func(i int) error { list[i].Result = prober.Probe(c, list[i].Target); return nil }
+	for i, err := range panics.Each(len(list), len(list), probe) {
+		if err != nil {
+			list[i].Result = health.Result{Outcome: health.Unprobed, Reason: err.Error(), At: c.Now()}
+		}
 	}
-	all.Wait()
 	if err := probeTable().Write(c, v.Output, list); err != nil {
 		return err
 	}

@@ -113,22 +113,15 @@ func (d *domainChecker) entrances() []dns.Host {
 // the checker found, and eachServer appends them to d.list in the order of the servers.
 func (d *domainChecker) eachServer(ctx context.Context, limit time.Duration, check func(ctx context.Context, found *domainChecker, server dns.Host)) error {
 	servers := d.entrances()
-	found, failed := make([]domainChecker, len(servers)), make([]error, len(servers))
-	var all sync.WaitGroup
-	for i, server := range servers {
-		if len(server.Addrs) == 0 {
-			continue
+	found := make([]domainChecker, len(servers))
+	failed := panics.Each(len(servers), len(servers), func(i int) error {
+		if len(servers[i].Addrs) > 0 {
+			limited, cancel := context.WithTimeout(ctx, limit)
+			defer cancel()
+			check(limited, &found[i], servers[i])
 		}
-		all.Go(func() {
-			failed[i] = panics.Catch(func() error {
-				limited, cancel := context.WithTimeout(ctx, limit)
-				defer cancel()
-				check(limited, &found[i], server)
-				return nil
-			})
-		})
-	}
-	all.Wait()
+		return nil
+	})
 	for i := range found {
 		d.list = append(d.list, found[i].list...)
 	}
