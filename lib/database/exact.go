@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 )
@@ -47,7 +48,8 @@ const maxOptional = 10_000
 func (l *session) loadExactly(ctx context.Context, f *foreignFilter) error {
 	x := &exactLoad{foreignFilter: f, session: l, end: "$" + rand.Text()[:12], optional: map[int]*program{}, altered: map[string]string{}}
 	cmd := l.command(ctx, "--force", "--skip-reconnect", "--show-warnings", "--delimiter="+x.end)
-	cmd.Stdout, cmd.Stderr = &lineWriter{use: x.readWarning}, &lineWriter{use: x.readError}
+	cmd.Stdout = &command.Lines{Each: x.readWarning, Longest: 1000}
+	cmd.Stderr = &command.Lines{Each: x.readError, Longest: 1000}
 	err := l.server.runClient(ctx, cmd, x.feed)
 	if e, is := errors.AsType[*sqlError](err); is && (missesObject(e) || x.moved && e.denied()) && cmd.ProcessState.Exited() {
 		err = nil // Some clients exit with 1 despite --force. readError has judged the error.
@@ -210,22 +212,4 @@ func (x *exactLoad) checkAltered(ctx context.Context) error {
 		x.note("an ENUM or generated column has invalid values: " + warning)
 	}
 	return nil
-}
-
-// lineWriter passes on the beginning of each line.
-type lineWriter struct {
-	use  func(string)
-	line []byte
-}
-
-// Write implements io.Writer.
-func (w *lineWriter) Write(data []byte) (int, error) {
-	const longest = 1000
-	for part := range bytes.Lines(data) {
-		if w.line = append(w.line, part[:min(len(part), longest-len(w.line))]...); part[len(part)-1] == '\n' {
-			w.use(strings.TrimSuffix(string(w.line), "\n"))
-			w.line = w.line[:0]
-		}
-	}
-	return len(data), nil
 }

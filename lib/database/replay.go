@@ -196,7 +196,7 @@ func (b *Sandbox) applyLog(ctx context.Context, loader session, log io.Reader) e
 		loader.database = ""
 	}
 	var times timeline
-	lines := &lineWriter{use: times.readLine}
+	lines := &command.Lines{Each: times.readLine, Longest: 120}
 	return times.explain(loader.run(ctx, func(to io.Writer) error { return b.decodeLog(ctx, log, name, io.MultiWriter(lines, to)) }))
 }
 
@@ -224,8 +224,7 @@ var (
 
 // readLine counts a line, and notes it if it begins the first transaction of a second.
 func (t *timeline) readLine(line string) {
-	const enough = 120
-	m := gtidComment().FindStringSubmatch(line[:min(len(line), enough)])
+	m := gtidComment().FindStringSubmatch(line)
 	if m != nil && (t.times == nil || t.times[len(t.times)-1] != m[1]) {
 		t.starts, t.times = append(t.starts, t.line), append(t.times, m[1])
 	}

@@ -1,7 +1,6 @@
 package snapshot
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"os/exec"
@@ -97,7 +96,6 @@ func (r *Repository) explain(cause error, text string) error {
 type messages struct {
 	take   func(line string) bool // see call.stderr
 	giveUp func()                 // called when restic starts retrying in vain, which it would do for 15 minutes
-	rest   []byte                 // without a newline yet
 	lines  []string
 }
 
@@ -106,18 +104,9 @@ const (
 	maxMessage  = 500 // characters
 )
 
-// Write implements io.Writer.
-func (m *messages) Write(data []byte) (int, error) {
-	m.rest = append(m.rest, data...)
-	for {
-		line, rest, found := bytes.Cut(m.rest, []byte("\n"))
-		if !found {
-			return len(data), nil
-		}
-		if m.take == nil || !m.take(string(line)) {
-			m.add(string(line))
-		}
-		m.rest = rest
+func (m *messages) read(line string) {
+	if m.take == nil || !m.take(line) {
+		m.add(line)
 	}
 }
 

@@ -63,7 +63,7 @@ func (r *Repository) run(parent context.Context, c call) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGINT}
 	m := &messages{take: c.stderr, giveUp: func() { stop(errHopeless) }}
 	out, pipe := io.Pipe()
-	cmd.Stdout, cmd.Stderr = pipe, m
+	cmd.Stdout, cmd.Stderr = pipe, &command.Lines{Each: m.read}
 	ended, err := command.Start(cmd)
 	if errors.Is(err, exec.ErrNotFound) {
 		return fault.Hint(fault.New(fault.Failed, "restic(1), which stores the snapshots, is not installed"), "install it: apt-get install restic, or dnf install restic (from EPEL)")

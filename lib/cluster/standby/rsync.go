@@ -129,7 +129,8 @@ func (m *Mirror) runRsync(ctx context.Context, t *transfer, options []string) er
 		cmd.Env = append(cmd.Environ(), "RSYNC_OLD_ARGS=1")                   // Otherwise, rsync compares each name with all others.
 	}
 	verdict := &complaints{transfer: t}
-	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = verdict, verdict, []*os.File{other}
+	lines := &command.Lines{Each: verdict.add}
+	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = lines, lines, []*os.File{other}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = 10 * time.Second
@@ -173,39 +174,32 @@ type complaints struct {
 	*transfer
 	last                 lastOutput
 	skipped, other, full bool
-	rest                 string // without a newline yet
 }
 
-// Write implements io.Writer.
-func (c *complaints) Write(p []byte) (int, error) {
-	lines := strings.Split(c.rest+string(p), "\n")
-	for _, line := range lines[:len(lines)-1] {
-		begins := func(start string) bool { return strings.HasPrefix(line, start) }
-		if head, name, _ := strings.Cut(line, "|"); begins(itemPrefix) {
-			name = escaped().ReplaceAllStringFunc(name, func(octal string) string {
-				n, _ := strconv.ParseUint(octal[2:], 8, 8)
-				return string([]byte{byte(n)})
-			})
-			var it item
-			if _, _ = fmt.Sscanf(head, itemPrefix+"%s %d %s", &it.change, &it.size, &it.modified); c.plan != nil {
-				c.plan[filepath.Clean(name)] = it
-			} else if strings.HasPrefix(it.change, ">f") && len(c.copied) < maxCopied {
-				c.copied = append(c.copied, name)
-			}
-			continue
+func (c *complaints) add(line string) {
+	begins := func(start string) bool { return strings.HasPrefix(line, start) }
+	if head, name, _ := strings.Cut(line, "|"); begins(itemPrefix) {
+		name = escaped().ReplaceAllStringFunc(name, func(octal string) string {
+			n, _ := strconv.ParseUint(octal[2:], 8, 8)
+			return string([]byte{byte(n)})
+		})
+		var it item
+		if _, _ = fmt.Sscanf(head, itemPrefix+"%s %d %s", &it.change, &it.size, &it.modified); c.plan != nil {
+			c.plan[filepath.Clean(name)] = it
+		} else if strings.HasPrefix(it.change, ">f") && len(c.copied) < maxCopied {
+			c.copied = append(c.copied, name)
 		}
-		fmt.Fprintln(&c.last, line)
-		switch {
-		case strings.HasSuffix(line, " (28)"): // ENOSPC
-			c.full, c.other = true, true
-		case c.paths != nil && disappeared().MatchString(line), begins("filename overflows max-path"), strings.HasSuffix(line, "File name too long (36)"):
-			c.skipped = true
-		case !slices.ContainsFunc([]string{"file has vanished", "directory has vanished", "skipping non-regular", "IO error encountered", "rsync error: some files", "rsync warning: some files"}, begins):
-			c.other = true
-		}
+		return
 	}
-	c.rest = lines[len(lines)-1]
-	return len(p), nil
+	fmt.Fprintln(&c.last, line)
+	switch {
+	case strings.HasSuffix(line, " (28)"): // ENOSPC
+		c.full, c.other = true, true
+	case c.paths != nil && disappeared().MatchString(line), begins("filename overflows max-path"), strings.HasSuffix(line, "File name too long (36)"):
+		c.skipped = true
+	case !slices.ContainsFunc([]string{"file has vanished", "directory has vanished", "skipping non-regular", "IO error encountered", "rsync error: some files", "rsync warning: some files"}, begins):
+		c.other = true
+	}
 }
 
 // Priority is that of rsync.

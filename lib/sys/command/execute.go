@@ -132,3 +132,25 @@ func (s *stream) Read(p []byte) (int, error) {
 	s.rest = io.LimitReader(s.r, int64(unread))
 	return n, cmp.Or(err, s.r.SetReadDeadline(time.Time{}))
 }
+
+// Lines is a writer for a program's output that passes on each complete line, without its newline.
+type Lines struct {
+	Each    func(line string)
+	Longest int // Unless it is 0, lines are cut to so many bytes.
+	line    []byte
+}
+
+// Write implements io.Writer.
+func (w *Lines) Write(data []byte) (int, error) {
+	for part := range bytes.Lines(data) {
+		text, complete := bytes.CutSuffix(part, []byte("\n"))
+		if w.Longest > 0 {
+			text = text[:min(len(text), w.Longest-len(w.line))]
+		}
+		if w.line = append(w.line, text...); complete {
+			w.Each(string(w.line))
+			w.line = w.line[:0]
+		}
+	}
+	return len(data), nil
+}
