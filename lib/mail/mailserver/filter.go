@@ -21,9 +21,6 @@ import (
 
 // The manager's rspamd signs the mail that leaves, and marks spam in what arrives. Postfix asks it as a milter.
 
-// SignerInstalled reports whether this server has the program that signs mail and marks spam.
-func SignerInstalled() bool { return mail.HasFilter() }
-
 // rspamd listens only on Unix sockets in Postfix's queue directory. On a TCP port, any site could have it sign a message,
 // or read the history of all mail.
 const (
@@ -197,7 +194,7 @@ func (s *server) writeKeys(ctx context.Context, keys map[string]string) error {
 // startFilter has rspamd run, if it is installed. After a change of its configuration it starts again; else a
 // running one goes on, which may need a minute until it answers for the first time.
 func startFilter(ctx context.Context, changed bool) error {
-	if !SignerInstalled() {
+	if !mail.HasFilter() {
 		return nil
 	}
 	const unit = "rspamd.service"

@@ -70,7 +70,7 @@ func (a *Applier) find(ctx context.Context, item converge.Item) (*server, error)
 	}
 	s.dovecot.New = version >= "2.4"
 	s.dovecot.Sieve = atomicfile.Exists(filepath.Join(s.libexec, "managesieve"))
-	s.filter = s.spec.HasMailboxes && SignerInstalled()
+	s.filter = s.spec.HasMailboxes && mail.HasFilter()
 	s.srs = s.spec.HasMailboxes && s.hasSRS()
 	s.dovecot.SRS = s.srs && s.filter
 	s.dovecot.Capacity = localCapacity(s.spec.HasMailboxes)

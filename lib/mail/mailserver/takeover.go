@@ -36,7 +36,7 @@ func Has(ctx context.Context, root string, part Part) bool {
 	case Filters:
 		return Sieve(ctx)
 	case Signer:
-		return SignerInstalled()
+		return mail.HasFilter()
 	case Rewriter:
 		return PlacesAt(root).hasSRS()
 	case SASL:

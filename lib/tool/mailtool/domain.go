@@ -86,7 +86,7 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 		}
 		return err
 	}
-	if !mailserver.SignerInstalled() {
+	if !mail.HasFilter() {
 		c.Warnf("%s", mailcheck.NoFilter)
 		c.Hint(mailserver.InstallHint)
 	}

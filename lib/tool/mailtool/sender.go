@@ -7,7 +7,6 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/mail"
-	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/mail/mailcheck"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -67,7 +66,7 @@ func (v *senderArguments) change(c *cli.Context, m *mailboxes, change func(*mail
 	if err != nil {
 		return err
 	}
-	if !mailserver.SignerInstalled() {
+	if !mail.HasFilter() {
 		c.Warnf("%s", mailcheck.NoFilter)
 	}
 	if strings.Contains(v.Owner, "@") {

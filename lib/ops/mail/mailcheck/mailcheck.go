@@ -67,7 +67,7 @@ func Run(ctx context.Context, server *local.Server, directory *mail.Directory, o
 		}
 		d.checkOutside(ctx, other)
 	}
-	if !mailserver.SignerInstalled() {
+	if !mail.HasFilter() {
 		d.add("filter", "missing", condition.Warning, NoFilter, mailserver.InstallHint)
 	}
 	if !mailserver.Has(ctx, server.Root, mailserver.Rewriter) && d.forwardsOutside() {
