@@ -140,10 +140,8 @@ func (m *Mirror) runRsync(ctx context.Context, t *transfer, options []string) er
 	other.Close()
 
 	// Copy between the other end and the manager until rsync exits.
-	joined := make(chan error, 1)
-	go func() { joined <- panics.Catch(func() error { sockets.Join(own, manager); return nil }) }()
-	exited, took := make(chan error, 1), wait.Stopwatch()
-	go func() { exited <- panics.Catch(cmd.Wait) }()
+	joined := panics.Start(func() error { sockets.Join(own, manager); return nil })
+	exited, took := panics.Start(cmd.Wait), wait.Stopwatch()
 	err = m.express.overtake(ctx, cmd.Process.Pid, exited)
 	own.Close()
 	<-joined

@@ -39,12 +39,9 @@ func try(ctx context.Context, run command.Func, dir string, limit time.Duration,
 	if err := reach(ctx, m); err != nil {
 		return err
 	}
-	done := make(chan error, 1)
-	go func() {
-		done <- panics.Catch(func() error {
-			return tryAt(limited, run, dir, m, access, func(point string) error { return use(ctx, point) })
-		})
-	}()
+	done := panics.Start(func() error {
+		return tryAt(limited, run, dir, m, access, func(point string) error { return use(ctx, point) })
+	})
 	select {
 	case err := <-done:
 		if err == nil || limited.Err() == nil {

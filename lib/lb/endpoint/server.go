@@ -94,12 +94,9 @@ func (s *Server) serve(ctx context.Context) error {
 		defer s.mu.Unlock()
 		return s.spec.allows(from)
 	}
-	served := make(chan error, 1)
-	go func() {
-		served <- panics.Catch(func() error {
-			return server.Serve(&sockets.Limited{Listener: l, PerAddress: maxAddress, Total: maxConns, Allows: allows})
-		})
-	}()
+	served := panics.Start(func() error {
+		return server.Serve(&sockets.Limited{Listener: l, PerAddress: maxAddress, Total: maxConns, Allows: allows})
+	})
 	s.Log.Info("answering health checks", "address", addr)
 	s.ready.Do(s.Ready)
 	defer server.Close()

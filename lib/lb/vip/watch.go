@@ -52,17 +52,15 @@ func (w *Watcher) listen(ctx context.Context, received func()) error {
 		return fmt.Errorf("rtnetlink: %w", err)
 	}
 	defer conn.Close() // which ends the goroutine too
-	changed, ended := wait.NewSignal(), make(chan error, 1)
-	go func() {
-		ended <- panics.Catch(func() error {
-			for {
-				if _, err := conn.Receive(); err != nil {
-					return err
-				}
-				changed.Set()
+	changed := wait.NewSignal()
+	ended := panics.Start(func() error {
+		for {
+			if _, err := conn.Receive(); err != nil {
+				return err
 			}
-		})
-	}()
+			changed.Set()
+		}
+	})
 	for {
 		if err := w.check(ctx); err != nil {
 			return err

@@ -158,10 +158,7 @@ func exchange(ctx context.Context, s *local.Server, here []host.Address, orders 
 		return nil, nil, err
 	}
 	ctx, done := context.WithTimeout(ctx, pathTestLimit)
-	sent := make(chan error, 1)
-	go func() {
-		sent <- panics.Catch(func() (err error) { replies, err = pathtest.Ask(ctx, here, peers); return err })
-	}()
+	sent := panics.Start(func() (err error) { replies, err = pathtest.Ask(ctx, here, peers); return err })
 	reports, err = collectReports(ctx, s, nodes, orders)
 	done()
 	err = errors.Join(err, <-sent)

@@ -490,11 +490,10 @@ func (p *promotion) dropOwnSettings() error {
 // one goroutine may do.
 func (p *promotion) inBackground(do func(context.Context) error) (result <-chan error) {
 	ctx, cancel := context.WithCancel(context.Background())
-	stop, done := context.AfterFunc(p.Ctx, cancel), make(chan error, 1)
-	go func() {
+	stop := context.AfterFunc(p.Ctx, cancel)
+	return panics.Start(func() error {
 		defer cancel()
 		defer stop()
-		done <- panics.Catch(func() error { return do(ctx) })
-	}()
-	return done
+		return do(ctx)
+	})
 }

@@ -49,8 +49,7 @@ func (c *Command) Run(streams []*os.File, prepare func(pid int) bool) (code int,
 	if err != nil {
 		return 0, err
 	}
-	exited := make(chan error, 1)
-	go func() { exited <- panics.Catch(cmd.Wait) }()
+	exited := panics.Start(cmd.Wait)
 	for {
 		select {
 		case s := <-signals:
@@ -104,8 +103,7 @@ func (c *Command) attachTerminal(stdin, screen *os.File) (detach func(), err err
 		restore = func() { _ = unix.IoctlSetTermios(int(stdin.Fd()), unix.TCSETS, before) }
 		go panics.Catch(func() error { _, err := io.Copy(master, stdin); return err })
 	}
-	shown := make(chan error, 1)
-	go func() { shown <- panics.Catch(func() error { _, err := io.Copy(screen, master); return err }) }()
+	shown := panics.Start(func() error { _, err := io.Copy(screen, master); return err })
 	return func() {
 		c.terminal.Close()
 		defer time.AfterFunc(time.Second, func() { master.Close() }).Stop() // a background process may keep it open

@@ -76,12 +76,11 @@ func (r *Relay) Run(ctx context.Context) error {
 		return err == nil && conn.Close() == nil, nil
 	})
 	if err == nil { // On this goroutine's locked thread, every connection would cost two thread switches.
-		serve, served := r.serve, make(chan error)
+		serve := r.serve
 		if r.Port != 0 {
 			serve = r.serveApplication
 		}
-		go func() { served <- panics.Catch(func() error { return serve(running) }) }()
-		err = <-served
+		err = <-panics.Start(func() error { return serve(running) })
 	}
 	if running.Err() == nil || ctx.Err() != nil {
 		_ = server.Process.Signal(syscall.SIGTERM) // it may have exited

@@ -83,19 +83,15 @@ func (c *Command) Start(prepare func(pid int) bool) (*exec.Cmd, error) {
 
 // OnOwnThread runs f on a thread that ends with it, so that f can change the thread's namespaces.
 func OnOwnThread(f func() error) error {
-	done := make(chan error, 1)
-	go func() {
-		done <- panics.Catch(func() error {
-			runtime.LockOSThread()
-			if unix.Gettid() != os.Getpid() {
-				return f()
-			}
-			// The main thread never ends, and /proc/self shows its namespaces. Keep it busy, and use another.
-			defer runtime.UnlockOSThread()
-			return OnOwnThread(f)
-		})
-	}()
-	return <-done
+	return <-panics.Start(func() error {
+		runtime.LockOSThread()
+		if unix.Gettid() != os.Getpid() {
+			return f()
+		}
+		// The main thread never ends, and /proc/self shows its namespaces. Keep it busy, and use another.
+		defer runtime.UnlockOSThread()
+		return OnOwnThread(f)
+	})
 }
 
 // Check fails if this server does not permit the namespaces of an Offline command.

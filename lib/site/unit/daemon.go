@@ -95,8 +95,7 @@ func (u Units) StartDaemon(ctx context.Context) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	exited := make(chan error, 1)
-	go func() { exited <- panics.Catch(cmd.Wait) }()
+	exited := panics.Start(cmd.Wait)
 	return wait.Soon(ctx, 100*time.Millisecond, func() (bool, error) {
 		select {
 		case err := <-exited:

@@ -390,21 +390,19 @@ func (t *trial) try(ctx context.Context, a *attack) (succeeded bool, answer stri
 	if a.race == 0 {
 		return t.ask(ctx, a)
 	}
-	stop, stopped := make(chan struct{}), make(chan error, 1)
-	go func() {
-		stopped <- panics.Catch(func() error {
-			for {
-				select {
-				case <-stop:
-					return nil
-				default:
-				}
-				if err := unix.Renameat2(unix.AT_FDCWD, filepath.Join(t.root, raceFile), unix.AT_FDCWD, filepath.Join(t.root, raceLink), unix.RENAME_EXCHANGE); err != nil {
-					return err
-				}
+	stop := make(chan struct{})
+	stopped := panics.Start(func() error {
+		for {
+			select {
+			case <-stop:
+				return nil
+			default:
 			}
-		})
-	}()
+			if err := unix.Renameat2(unix.AT_FDCWD, filepath.Join(t.root, raceFile), unix.AT_FDCWD, filepath.Join(t.root, raceLink), unix.RENAME_EXCHANGE); err != nil {
+				return err
+			}
+		}
+	})
 	longest := time.Duration(a.race) * 2500 * time.Microsecond // with one processor, the exchanges slow the requests down
 	for n, took := 0, wait.Stopwatch(); n < a.race && took() < longest && !succeeded && err == nil; n++ {
 		succeeded, answer, err = t.ask(ctx, a)

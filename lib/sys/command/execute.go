@@ -30,10 +30,10 @@ func Start(cmd *exec.Cmd) (wait func() error, err error) {
 		if _, isFile := to.(*os.File); isFile || to == nil || err != nil {
 			return to
 		}
-		s := &stream{copied: make(chan error, 1)}
+		s := &stream{}
 		if s.r, s.w, err = os.Pipe(); err == nil {
 			streams = append(streams, s)
-			go func() { s.copied <- panics.Catch(func() error { return s.copy(to) }) }()
+			s.copied = panics.Start(func() error { return s.copy(to) })
 		}
 		return s.w
 	}
@@ -108,7 +108,7 @@ func (t *tail) Write(p []byte) (int, error) {
 type stream struct {
 	r, w   *os.File
 	rest   io.Reader // what the pipe held when it was interrupted
-	copied chan error
+	copied <-chan error
 }
 
 func (s *stream) copy(to io.Writer) error {

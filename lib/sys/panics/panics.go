@@ -152,6 +152,13 @@ func placeIn(stack string) (place string) {
 	return place
 }
 
+// Start runs f in a goroutine. The channel receives its error or panic once; nobody has to wait for that.
+func Start(f func() error) <-chan error {
+	done := make(chan error, 1)
+	go func() { done <- Catch(f) }()
+	return done
+}
+
 // Each calls f concurrently for 0 to n-1, at most limit at a time, and returns the error or panic of each call.
 func Each(n, limit int, f func(i int) error) []error {
 	errs, turns := make([]error, n), make(chan struct{}, limit)

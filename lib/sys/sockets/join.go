@@ -9,14 +9,13 @@ import (
 // Join copies data in both directions between two connections, until one direction ends. It then closes
 // both.
 func Join(a, b io.ReadWriteCloser) {
-	ended := make(chan error, 1)
 	copyTo := func(to, from io.ReadWriteCloser) error {
 		defer to.Close()
 		defer from.Close()
 		_, err := io.Copy(to, from)
 		return err
 	}
-	go func() { ended <- panics.Catch(func() error { return copyTo(a, b) }) }()
+	ended := panics.Start(func() error { return copyTo(a, b) })
 	_ = copyTo(b, a)
 	<-ended
 }

@@ -145,17 +145,14 @@ func exchange(ctx context.Context, pathTest *cluster.PathTest) ([]netip.Addr, er
 			round = lists.AppendNew(round, vip.Packet{From: from, To: p.Manager, Text: pathTest.Nonce})
 		}
 	}
-	sent := make(chan error, 1)
-	go func() {
-		sent <- panics.Catch(func() error {
-			return unlessOver(wait.Until(ctx, wait.Every(sendEvery), func() (bool, error) {
-				for _, packet := range round {
-					_ = vip.SendRouted(ctx, packet) // One that cannot be sent counts as lost.
-				}
-				return false, nil
-			}))
-		})
-	}()
+	sent := panics.Start(func() error {
+		return unlessOver(wait.Until(ctx, wait.Every(sendEvery), func() (bool, error) {
+			for _, packet := range round {
+				_ = vip.SendRouted(ctx, packet) // One that cannot be sent counts as lost.
+			}
+			return false, nil
+		}))
+	})
 	// Collect the manager's packets. Once all have arrived, send a little longer, so that the manager gets
 	// ours.
 	received := arrivals{}
