@@ -377,7 +377,7 @@ func TestExportFollowsTheNodes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if exists(e.File) || !exists(a) {
+	if !atomicfile.IsMissing(e.File) || atomicfile.IsMissing(a) {
 		t.Errorf("the file is still there, or the share is not")
 	}
 }

@@ -58,7 +58,7 @@ func (e *Exporter) Check(ctx context.Context, item converge.Item) (change string
 	}
 	wanted := parseExports(text)
 	wanted.set(item.Name, spec)
-	if wanted.text() != text || !exists(item.Name) {
+	if wanted.text() != text || atomicfile.IsMissing(item.Name) {
 		return describe(item.Name, spec.Clients), nil
 	}
 	if leases, _ := atomicfile.ReadText(e.Leases); spec.Delegations && strings.TrimSpace(leases) != "1" {
@@ -99,11 +99,6 @@ func CheckShare(sys, path string) error {
 	return nil
 }
 
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return !errors.Is(err, fs.ErrNotExist)
-}
-
 // Apply implements converge.Applier. It exports the directory, and creates it if it is missing. If it has
 // clients, Apply also starts the NFS server, now and at boot.
 func (e *Exporter) Apply(ctx context.Context, item converge.Item) error {
@@ -113,7 +108,7 @@ func (e *Exporter) Apply(ctx context.Context, item converge.Item) error {
 	}
 	err = e.change(ctx, func(x *exports) error {
 		x.set(item.Name, spec)
-		if exists(item.Name) {
+		if !atomicfile.IsMissing(item.Name) {
 			return nil
 		}
 		// Record first that iwx makes the directory, so that Remove deletes it even after a crash. Only the

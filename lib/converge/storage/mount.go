@@ -274,7 +274,7 @@ func (g *mounting) apply(ctx context.Context) error {
 		return err
 	}
 	text := mountUnit(g.Mount, g.keyFile())
-	missing := len(g.here) == 0 && !exists(g.Path) // looking at a mount would wait for its server
+	missing := len(g.here) == 0 && atomicfile.IsMissing(g.Path) // looking at a mount would wait for its server
 	if g.made() != "" || missing {
 		text += madeNote
 	}

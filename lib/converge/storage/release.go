@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"time"
 
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
@@ -30,5 +31,5 @@ func release(ctx context.Context, done func() bool, name string, args ...string)
 // removeMountPoint removes a directory from which a share has been unmounted, if it is empty. That also detaches the
 // copies of the mount in other mount namespaces, such as those of the sites' PHP.
 func removeMountPoint(ctx context.Context, path string) {
-	release(ctx, func() bool { return !exists(path) }, "rmdir", "--", path)
+	release(ctx, func() bool { return atomicfile.IsMissing(path) }, "rmdir", "--", path)
 }

@@ -5,6 +5,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"iwx/lib/sys/atomicfile"
 )
 
 // TestLastReference: removing the mount point can leave the caller to close the session with a dead server. Remove
@@ -30,7 +32,7 @@ func TestLastReference(t *testing.T) {
 	if err := m.Remove(t.Context(), i); err != nil {
 		t.Fatal(err)
 	}
-	if exists(at) || !exists(filepath.Join(bin, "rmdir.ran")) {
+	if !atomicfile.IsMissing(at) || atomicfile.IsMissing(filepath.Join(bin, "rmdir.ran")) {
 		t.Error("the mount point was not removed by another process")
 	}
 }

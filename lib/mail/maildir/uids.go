@@ -21,7 +21,7 @@ func Folders(root string, visit func(dir string) error) error {
 	return subdirs(root, false, func(domain string) error {
 		return subdirs(domain, false, func(home string) error {
 			dir := filepath.Join(home, inbox)
-			if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
+			if atomicfile.IsMissing(dir) {
 				return nil
 			}
 			if err := visit(dir); err != nil {

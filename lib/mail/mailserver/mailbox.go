@@ -53,7 +53,7 @@ func MakeHome(ctx context.Context, root, account string) (string, error) {
 // the new place, or "" if there was nothing.
 func SetAside(root, account string, now time.Time) (string, error) {
 	from := home(root, account)
-	if _, err := os.Lstat(from); errors.Is(err, fs.ErrNotExist) {
+	if atomicfile.IsMissing(from) {
 		return "", nil
 	}
 	dir := filepath.Join("/", root, Mailboxes, setAside)

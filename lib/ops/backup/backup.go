@@ -8,8 +8,6 @@ package backup
 import (
 	"context"
 	"errors"
-	"io/fs"
-	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -21,6 +19,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/snapshot"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
@@ -226,10 +225,7 @@ func (r *Recovery) onDisk(name ...string) string {
 	return filepath.Join(append([]string{"/", r.Root}, name...)...)
 }
 
-func (r *Recovery) exists(name ...string) bool {
-	_, err := os.Lstat(r.onDisk(name...))
-	return !errors.Is(err, fs.ErrNotExist)
-}
+func (r *Recovery) exists(name ...string) bool { return !atomicfile.IsMissing(r.onDisk(name...)) }
 
 // describe returns the size and the time of a copy.
 func describe(c snapshot.Copy) string {

@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"errors"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -12,6 +11,7 @@ import (
 	"iwx/lib/ops/sites"
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/systemd"
@@ -122,7 +122,7 @@ func dumpNames(of *site.Database) []string {
 // dumpIn returns the path of a database's dump in a directory, or "" if there is none.
 func dumpIn(dir string, of *site.Database) string {
 	for _, name := range dumpNames(of) {
-		if _, err := os.Lstat(filepath.Join(dir, name)); !errors.Is(err, os.ErrNotExist) {
+		if !atomicfile.IsMissing(filepath.Join(dir, name)) {
 			return filepath.Join(dir, name)
 		}
 	}

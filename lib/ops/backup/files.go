@@ -114,7 +114,7 @@ func (r *Recovery) restoreOutside(s *site.Site, found snapshot.Copy, to string) 
 	if err := onlyRoot(path.Dir(to)); err != nil {
 		return fault.Hint(err, "choose a directory in /root, or a name in the site's directory: --to old")
 	}
-	if _, err := os.Lstat(to); !errors.Is(err, fs.ErrNotExist) {
+	if !atomicfile.IsMissing(to) {
 		return fault.Hint(fault.New(fault.Failed, "%s already exists", to), "choose another name")
 	}
 	if r.DryRun {

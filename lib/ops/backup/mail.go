@@ -16,7 +16,6 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/mail/maildir"
 	"iwx/lib/mail/mailserver"
-	"iwx/lib/ops/setup"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
@@ -238,7 +237,7 @@ func checkMailboxes(ctx context.Context, server *local.Server, marked *bool, now
 	if err != nil {
 		return false, err
 	}
-	hasMarker := !setup.IsMissing(filepath.Join("/", server.Root, snapshot.MailMarker))
+	hasMarker := !atomicfile.IsMissing(filepath.Join("/", server.Root, snapshot.MailMarker))
 	since, err := server.Store.MailLost(ctx)
 	switch {
 	case err != nil:

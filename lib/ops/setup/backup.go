@@ -221,7 +221,7 @@ func (here *Host) CollectBackup(work string) (b Backup, err error) {
 			return b, err
 		}
 	}
-	if !IsMissing(here.Paths.Config) {
+	if !atomicfile.IsMissing(here.Paths.Config) {
 		if files, err = addFile(files, BackupConfig, here.Paths.Config); err != nil {
 			return b, err
 		}

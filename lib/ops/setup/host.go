@@ -9,7 +9,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"io/fs"
 	"log/slog"
 	"net/netip"
 	"os"
@@ -121,7 +120,7 @@ func (here *Host) ReadFacts(address, quorum netip.Addr) (err error) {
 	if _, err := host.EnsureMachineID(here.Root); err != nil {
 		return err
 	}
-	if IsMissing(here.Hostname) {
+	if atomicfile.IsMissing(here.Hostname) {
 		name := strings.ToLower(filepath.Base(here.Root))
 		if cluster.CheckName(name) != nil {
 			name = "localhost"
@@ -139,7 +138,7 @@ func (here *Host) ReadFacts(address, quorum netip.Addr) (err error) {
 func Open(ctx context.Context, server *local.Server) (*Host, error) {
 	here := Wrap(ctx, server)
 	server.Cleanup(func() { here.Close(); here.lockFile.Close() })
-	if IsMissing(here.State) {
+	if atomicfile.IsMissing(here.State) {
 		return here, nil
 	}
 	here.Begun = true
@@ -186,12 +185,6 @@ func (here *Host) Lock() (err error) {
 		return fault.Hint(fault.New(fault.Busy, "another iwx-cluster-setup is running on this server"), "wait for it to finish, then try again")
 	}
 	return err
-}
-
-// IsMissing reports whether a file does not exist.
-func IsMissing(path string) bool {
-	_, err := os.Lstat(path)
-	return errors.Is(err, fs.ErrNotExist)
 }
 
 // StopDaemon ends the daemon, and keeps it from starting until release is closed. Without systemd,

@@ -41,7 +41,7 @@ func (here *Host) NFSServerStep() Step {
 				return true, nil
 			}
 			missing, err := packages.Manager{Family: family}.Missing(here.Ctx, names)
-			if !here.Facts.OS.Known() && !IsMissing("/usr/sbin/rpc.nfsd") { // its packages have other names
+			if !here.Facts.OS.Known() && !atomicfile.IsMissing("/usr/sbin/rpc.nfsd") { // its packages have other names
 				return true, nil
 			}
 			return len(missing) == 0, err

@@ -73,7 +73,7 @@ func (here *Host) MakeDirectories() Step {
 	dirs := []string{here.PKI, here.Attempts, here.Run}
 	return Step{
 		what: "create the directories under " + here.Lib + " and " + here.Run,
-		done: func() (bool, error) { return !slices.ContainsFunc(dirs, IsMissing), nil },
+		done: func() (bool, error) { return !slices.ContainsFunc(dirs, atomicfile.IsMissing), nil },
 		do: func() error {
 			for _, dir := range dirs {
 				if err := here.MakeDir(dir, 0o700); err != nil {
@@ -87,7 +87,7 @@ func (here *Host) MakeDirectories() Step {
 
 // MakeDir makes a directory, and notes it for reset if it was not there.
 func (here *Host) MakeDir(dir string, mode os.FileMode) error {
-	if IsMissing(dir) {
+	if atomicfile.IsMissing(dir) {
 		if err := here.NoteForReset(teardown.Directory, dir); err != nil {
 			return err
 		}
@@ -106,7 +106,7 @@ func (here *Host) configStep() Step {
 	path := here.Paths.Config
 	return Step{
 		what: "write " + path + " with the default settings",
-		done: func() (bool, error) { return !IsMissing(path), nil },
+		done: func() (bool, error) { return !atomicfile.IsMissing(path), nil },
 		do: func() error {
 			if err := here.MakeDir(filepath.Dir(path), 0o755); err != nil {
 				return err

@@ -8,7 +8,7 @@ import (
 	"iwx/lib/cluster/failover"
 	"iwx/lib/condition"
 	"iwx/lib/nodestatus"
-	"iwx/lib/ops/setup"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/wait"
 )
 
@@ -69,7 +69,7 @@ func (r *inspection) reportFailover(rows []nodestatus.Row) error {
 
 // reportStandby adds what only the standby can say: the state of automatic failover, and how to replace a silent manager.
 func (r *inspection) reportStandby() {
-	if setup.IsMissing(r.StandbyKey) {
+	if atomicfile.IsMissing(r.StandbyKey) {
 		return
 	}
 	for i := range r.Own {

@@ -301,7 +301,7 @@ func Pause(here *setup.Host, length time.Duration) error {
 		until = here.Now().Add(length).Truncate(time.Second)
 	}
 	pause := pauseOnManager
-	if !here.IsManager() && !setup.IsMissing(here.StandbyKey) {
+	if !here.IsManager() && !atomicfile.IsMissing(here.StandbyKey) {
 		pause = pauseOnStandby
 	}
 	if err := pause(here, until); err != nil {

@@ -188,7 +188,7 @@ func (u *unpacked) noteFiles(here *setup.Host) error {
 	}
 	files := []string{here.Paths.Config}
 	for _, f := range u.Manifest.Files {
-		if path := here.PathOf(f.Name); path != "" && setup.IsMissing(path) && !strings.HasPrefix(f.Name, setup.BackupTemplates+"/") { // reset leaves templates
+		if path := here.PathOf(f.Name); path != "" && atomicfile.IsMissing(path) && !strings.HasPrefix(f.Name, setup.BackupTemplates+"/") { // reset leaves templates
 			files = append(files, path)
 		}
 	}
@@ -264,7 +264,7 @@ func (u *unpacked) place(here *setup.Host, f statebackup.Entry) error {
 
 // hasOwnSettings reports whether this server has an edited iwx.toml, and the backup has none to replace it.
 func (u *unpacked) hasOwnSettings(here *setup.Host) bool {
-	if !setup.IsMissing(u.Path(setup.BackupConfig)) || setup.IsMissing(here.Paths.Config) {
+	if !atomicfile.IsMissing(u.Path(setup.BackupConfig)) || atomicfile.IsMissing(here.Paths.Config) {
 		return false
 	}
 	own, _ := os.ReadFile(here.Paths.Config)
@@ -276,7 +276,7 @@ func (u *unpacked) hasOwnSettings(here *setup.Host) bool {
 // the next run needs, or the new one. If a log is left, SQLite would apply it to the new file. Then the old
 // state and its log are removed first, and until the rename this server is not set up.
 func placeState(p host.Paths, from string) error {
-	if !setup.IsMissing(from + "-wal") {
+	if !atomicfile.IsMissing(from + "-wal") {
 		return fault.New(fault.Failed, "%s is still in use", from)
 	}
 	f, err := os.OpenFile(from, os.O_RDWR, 0)
@@ -287,7 +287,7 @@ func placeState(p host.Paths, from string) error {
 		return err
 	}
 	old := []string{"-shm"}
-	if !setup.IsMissing(p.State + "-wal") {
+	if !atomicfile.IsMissing(p.State + "-wal") {
 		old = []string{"", "-wal", "-shm"}
 	}
 	for _, suffix := range old {

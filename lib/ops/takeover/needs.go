@@ -175,7 +175,7 @@ func (s *survey) files() (list []need) {
 			continue
 		}
 		list = append(list, need{name: key, without: path + " is missing", check: func(context.Context) (bool, string) {
-			return !setup.IsMissing(path), fmt.Sprintf("scp -rp %s:%s %s/", s.Identity.Manager.Addr(), path, filepath.Dir(path))
+			return !atomicfile.IsMissing(path), fmt.Sprintf("scp -rp %s:%s %s/", s.Identity.Manager.Addr(), path, filepath.Dir(path))
 		}})
 	}
 	for _, setting := range [][2]string{{"alert.command", s.Config.Alert.Command}, {"standby.address_command", s.Config.Standby.AddressCommand}} {
@@ -234,7 +234,7 @@ func (s *survey) repository(ctx context.Context) (ok bool, fix string) {
 	switch kind, place, _ := strings.Cut(location, ":"); {
 	case filepath.IsAbs(location), kind == "local":
 		dir := filepath.Join("/", s.Root, strings.TrimPrefix(location, "local:"))
-		return !setup.IsMissing(filepath.Join(dir, "config")), "mount the manager's repository at " + dir + ", or use one that both servers can reach"
+		return !atomicfile.IsMissing(filepath.Join(dir, "config")), "mount the manager's repository at " + dir + ", or use one that both servers can reach"
 	case kind == "sftp":
 		login, _, _ := strings.Cut(place, ":")
 		args := []string{"--", login}

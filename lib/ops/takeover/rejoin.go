@@ -322,7 +322,7 @@ func (r *rejoining) moveShare(share string) error {
 		return nil
 	}
 	cleared := filepath.Join(r.plan.Aside, ".cleared", share) // from then on, the mirror has a part of the share
-	if setup.IsMissing(cleared) && !(disk && isMountPoint(m.to)) {
+	if atomicfile.IsMissing(cleared) && !(disk && isMountPoint(m.to)) {
 		if err := move(r.Ctx, m.to, aside); err != nil {
 			return err
 		}

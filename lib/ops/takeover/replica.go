@@ -20,6 +20,7 @@ import (
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/status"
 	"iwx/lib/site"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -63,7 +64,7 @@ func (p *promotion) open(share string) (io.ReadWriteCloser, error) {
 
 // RebuildReplica replaces the standby's replica with a new copy, and keeps the previous one.
 func RebuildReplica(here *setup.Host) error {
-	if here.IsManager() || setup.IsMissing(here.StandbyKey) {
+	if here.IsManager() || atomicfile.IsMissing(here.StandbyKey) {
 		return fault.Hint(fault.New(fault.Failed, "this server is not the standby"), "run the command on the standby; to find it: iwx-node list")
 	}
 	p := &promotion{Host: here}
@@ -104,7 +105,7 @@ func KeepReplica(ctx context.Context, s *local.Server, dir string, primary *data
 		return nil, state.Write(dir)
 	}
 	o.Replacing = func() error {
-		if setup.IsMissing(s.StandbyKey) {
+		if atomicfile.IsMissing(s.StandbyKey) {
 			return errors.New("this server is no longer the standby")
 		}
 		state.Replica = time.Time{}

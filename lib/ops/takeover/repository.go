@@ -12,6 +12,7 @@ import (
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/ops/setup"
 	"iwx/lib/snapshot"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 )
 
@@ -78,7 +79,7 @@ func fetchBackup(here *setup.Host, repository *snapshot.Repository, when, dir st
 		if _, err := repository.Restore(here.Ctx, s, []string{snapshot.StateBackup}, filepath.Join(dir, "files")); err != nil && !snapshot.IsDamage(err) {
 			return err
 		}
-		if !setup.IsMissing(filepath.Join(dir, "files", snapshot.StateBackup)) {
+		if !atomicfile.IsMissing(filepath.Join(dir, "files", snapshot.StateBackup)) {
 			return nil
 		}
 		here.Warnf("the backup in the snapshot from %s is damaged; trying an older one", s.Time.Local().Format(time.DateTime))

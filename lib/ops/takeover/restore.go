@@ -17,6 +17,7 @@ import (
 	"iwx/lib/ops/status"
 	"iwx/lib/queue"
 	"iwx/lib/state"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 )
@@ -43,7 +44,7 @@ type restore struct {
 // Restore makes this server the manager that a backup was taken from. key is the recovery key. It changes nothing
 // until the whole backup is verified, waits for no node, and can be repeated after an interruption.
 func Restore(here *setup.Host, file io.Reader, key string, o RestoreOptions) error {
-	fresh := setup.IsMissing(here.Lib)
+	fresh := atomicfile.IsMissing(here.Lib)
 	if err := here.Lock(); err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 
 	"iwx/lib/queue"
 	"iwx/lib/queue/lint"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
@@ -71,7 +72,7 @@ func (r *Reader) Read(ctx context.Context, names []string) error {
 				return err
 			}
 		}
-		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) && r.Delete {
+		if atomicfile.IsMissing(path) && r.Delete {
 			r.Items = append(r.Items, queue.Item{Kind: queue.ItemGone, Path: inside})
 			continue
 		} else if errors.Is(err, fs.ErrNotExist) {

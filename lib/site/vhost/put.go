@@ -192,10 +192,7 @@ func (s *Server) restore() error {
 }
 
 // isAside reports whether the server does not find the file at its own path.
-func isAside(a site.HiddenFile) bool {
-	_, err := os.Lstat(a.From)
-	return errors.Is(err, fs.ErrNotExist)
-}
+func isAside(a site.HiddenFile) bool { return atomicfile.IsMissing(a.From) }
 
 // setAside hides a file of the configuration from the web server, or brings it back if aside is false. It
 // removes a link, and renames any other file. It never overwrites a file. Repeating it is safe.

@@ -199,7 +199,7 @@ func (s *Server) rollBack(ctx context.Context, cause error) error {
 
 	// Restore the certificates first: the server's test needs them.
 	for name, pem := range loaded.Certificates {
-		if _, err := os.Lstat(name); errors.Is(err, fs.ErrNotExist) && pem != nil {
+		if atomicfile.IsMissing(name) && pem != nil {
 			if err := atomicfile.Write(name, pem, 0o600); err != nil {
 				return errors.Join(cause, err)
 			}

@@ -292,6 +292,12 @@ func Exists(path string) bool {
 	return err == nil
 }
 
+// IsMissing reports whether nothing is at path, not even a broken link. Like Exists, it returns false if it cannot tell.
+func IsMissing(path string) bool {
+	_, err := os.Lstat(path)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
 // ReadText returns the content of a file, "" if there is none.
 func ReadText(path string) (string, error) {
 	text, err := os.ReadFile(path)

@@ -9,7 +9,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/prereq"
-	"iwx/lib/ops/setup"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -21,7 +21,7 @@ func TestExpiredTokenTellsWhen(t *testing.T) {
 	r.nodes.move(2 * time.Hour)
 	_, err := r.join(token)
 	wantError(t, err, "expired at "+r.clock.read().Add(-time.Hour).UTC().Format(time.RFC3339), "iwx-node add web1")
-	if !setup.IsMissing(host.At(r.node).Lib) {
+	if !atomicfile.IsMissing(host.At(r.node).Lib) {
 		t.Error("a refused server keeps files of the attempt")
 	}
 }
@@ -154,7 +154,7 @@ func TestUnknownToken(t *testing.T) {
 	r.token(func(k *cluster.Token) { k.ID = token.ID.String() })
 	_, err = r.join(r.tokenFile(token))
 	wantError(t, err, "incorrect secret for token "+token.ID.String())
-	if !setup.IsMissing(host.At(r.node).Lib) {
+	if !atomicfile.IsMissing(host.At(r.node).Lib) {
 		t.Error("a refused server keeps files of the attempt")
 	}
 }

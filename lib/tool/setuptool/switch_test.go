@@ -15,7 +15,7 @@ import (
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/converge"
-	"iwx/lib/ops/setup"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
 	"iwx/lib/tool/standbytool"
 )
@@ -130,7 +130,7 @@ func TestPromoteBringsTheDefaults(t *testing.T) {
 	}
 	_, stderr, err := r.run(r.node, r.nodes, &standbytool.Promote{Force: true})
 	wantError(t, err, "iwx-queued is not running")
-	if kept, _ := os.ReadFile(node.Config + ".old"); !setup.IsMissing(node.Config) || string(kept) != own || !strings.Contains(stderr, node.Config+".old") {
-		t.Errorf("iwx.toml is missing: %t; iwx.toml.old has %q; standard error:\n%s", setup.IsMissing(node.Config), kept, stderr)
+	if kept, _ := os.ReadFile(node.Config + ".old"); !atomicfile.IsMissing(node.Config) || string(kept) != own || !strings.Contains(stderr, node.Config+".old") {
+		t.Errorf("iwx.toml is missing: %t; iwx.toml.old has %q; standard error:\n%s", atomicfile.IsMissing(node.Config), kept, stderr)
 	}
 }

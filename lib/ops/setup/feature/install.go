@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -223,7 +221,7 @@ func (i *Installer) packageStep(names []string, from string, optional bool) step
 			return what, err
 		},
 		do: func() error {
-			if slices.Contains(missing, "postfix") && !i.family.RPM && exists(i.path("usr/sbin/exim4")) {
+			if slices.Contains(missing, "postfix") && !i.family.RPM && !atomicfile.IsMissing(i.path("usr/sbin/exim4")) {
 				return fault.Hint(errors.New("cannot install postfix: it would remove exim4"), "replace exim4 on this server, then run this again: %s", i.family.InstallPackages("postfix"))
 			}
 			err := manager.Install(i.ctx, missing...)
@@ -253,7 +251,7 @@ func (i *Installer) startStep(unit string) step {
 			case !active:
 				verb = "restart" // it may be starting with earlier settings
 				return "start " + unit + ", now and at boot", err
-			case exists(i.restartMark(unit)):
+			case !atomicfile.IsMissing(i.restartMark(unit)):
 				verb = "restart"
 				return "restart " + unit, err
 			case boot == "disabled":
@@ -307,9 +305,4 @@ func (i *Installer) checkPHP() error {
 		return fault.Hint(fmt.Errorf("%s does not load the extension mysqli", fpm), "list its settings: %s -i", fpm)
 	}
 	return err
-}
-
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return !errors.Is(err, fs.ErrNotExist)
 }

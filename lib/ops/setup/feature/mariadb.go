@@ -97,7 +97,7 @@ func (i *Installer) mariaDBSteps() []step {
 			}
 			stock, _ := os.ReadFile(filepath.Join(filepath.Dir(file), "50-server.cnf")) // only Debian has it
 			lines = unsetOptions(mariaDBSettings(id, uint64(system.Totalram)*uint64(system.Unit)), defaults, loopbackOnly().Match(stock))
-			if at := slices.Index(lines, "skip_name_resolve"); at >= 0 && (exists(file) || i.mayUseHostNames()) {
+			if at := slices.Index(lines, "skip_name_resolve"); at >= 0 && (!atomicfile.IsMissing(file) || i.mayUseHostNames()) {
 				lines = slices.Delete(lines, at, at+1)
 			}
 			if len(lines) == 0 {
@@ -145,7 +145,7 @@ var loopbackOnly = input.Pattern(`(?m)^bind-address\s*=\s*127\.0\.0\.1\s*$`)
 func (i *Installer) mayUseHostNames() bool {
 	count, err := command.Output(i.ctx, "mariadb", "-NBe", "SELECT count(*) FROM mysql.user WHERE user NOT IN ('', 'root', 'mysql', 'mariadb.sys') AND host REGEXP '[a-z]'")
 	if err != nil {
-		return exists(i.path("var/lib/mysql/mysql")) || exists(i.path("var/lib/mariadb/mysql")) // Debian 14 has the latter.
+		return !atomicfile.IsMissing(i.path("var/lib/mysql/mysql")) || !atomicfile.IsMissing(i.path("var/lib/mariadb/mysql")) // Debian 14 has the latter.
 	}
 	return count != "0"
 }

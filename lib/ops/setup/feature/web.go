@@ -70,7 +70,7 @@ var workersLimit = input.Pattern(`(?im)^\s*(?:MaxRequestWorkers|MaxClients|Serve
 func (i *Installer) workersStep(web host.WebServer) step {
 	return step{
 		needed: func() (string, error) {
-			if web.Tuning == "" || exists(i.path(web.Tuning)) {
+			if web.Tuning == "" || !atomicfile.IsMissing(i.path(web.Tuning)) {
 				return "", nil
 			}
 			files, _ := filepath.Glob(i.path(web.Base + "/*-enabled/*.conf")) // the pattern is valid
@@ -99,7 +99,7 @@ func (i *Installer) maskVarnishStep() step {
 	unit := i.family.Unit(host.Varnish) + ".service"
 	return step{
 		needed: func() (string, error) {
-			if i.family.ManualStart || exists(i.path("usr/sbin/varnishd")) || exists(i.path("etc/systemd/system/"+unit)) {
+			if i.family.ManualStart || !atomicfile.IsMissing(i.path("usr/sbin/varnishd")) || !atomicfile.IsMissing(i.path("etc/systemd/system/"+unit)) {
 				return "", nil
 			}
 			return "mask " + unit + ", which iwx does not use", nil

@@ -11,8 +11,8 @@ import (
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/standby/mailcopy"
 	"iwx/lib/database"
-	"iwx/lib/ops/setup"
 	"iwx/lib/ops/takeover"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/wait"
@@ -59,7 +59,7 @@ func (c *Copier) recheckStandby(ctx context.Context, spec *standby.Spec, recipie
 		return // a promotion has it
 	}
 	defer lock.Close()
-	if !setup.IsMissing(standby.RejoinFile(spec.Directory)) {
+	if !atomicfile.IsMissing(standby.RejoinFile(spec.Directory)) {
 		return
 	}
 	status := *last
@@ -157,7 +157,7 @@ func (c *Copier) askPrimary(ctx context.Context) (*database.Primary, error) {
 
 // ResumeReplica restarts replication between the runs of the mirror, which report any problem.
 func (c *Copier) ResumeReplica(ctx context.Context) error {
-	if db := database.ReplicaOf(c.Server); db.Held() && setup.IsMissing(c.Server.StandbyKey) && c.mirrored.Load() == nil {
+	if db := database.ReplicaOf(c.Server); db.Held() && atomicfile.IsMissing(c.Server.StandbyKey) && c.mirrored.Load() == nil {
 		if exists, _ := db.Exists(ctx); exists { // the role was removed during a copy
 			return db.End(ctx)
 		}

@@ -23,7 +23,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
-	"iwx/lib/ops/setup"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
@@ -177,7 +177,7 @@ func (c *Copier) copyShares(ctx context.Context, spec *standby.Spec, recipient s
 			return err
 		}
 		defer lock.Close()
-		if !setup.IsMissing(standby.RejoinFile(spec.Directory)) {
+		if !atomicfile.IsMissing(standby.RejoinFile(spec.Directory)) {
 			return errors.New("this server's own files have not been merged yet; run there: iwx-standby rejoin")
 		}
 		if _, err := c.Client.Mirror(ctx, recipient, "", false); err != nil {

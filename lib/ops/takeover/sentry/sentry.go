@@ -18,7 +18,6 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/local"
 	"iwx/lib/local/teardown"
-	"iwx/lib/ops/setup"
 	"iwx/lib/ops/status"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/site/job"
@@ -170,7 +169,7 @@ func (s *Sentry) watch(ctx context.Context, spec failover.Spec) (stop func()) {
 // failoverBegun reports whether this standby is taking over, or this witness has recorded a failover.
 func (s *Sentry) failoverBegun() bool {
 	if s.spec().Role == failover.Witness {
-		return !setup.IsMissing(s.Server.Witnessed)
+		return !atomicfile.IsMissing(s.Server.Witnessed)
 	}
 	locked, err := flock.IsLocked(failover.LockFile(s.Server.Run))
 	return locked || err != nil || s.trying.Load()
