@@ -2,10 +2,8 @@ package snapshot
 
 import (
 	"context"
-	"errors"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -30,10 +28,7 @@ const MailMarker = mailserver.Mailboxes + "/.iwx-snapshot"
 
 // HasMail reports whether dir, the directory of the mailboxes, has any. A new file system has none.
 func HasMail(dir string) (bool, error) {
-	entries, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		err = nil
-	}
+	entries, err := atomicfile.ReadDir(dir)
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.IsDir() && e.Name() != "lost+found" && e.Name()[0] != '.' }), err
 }
 

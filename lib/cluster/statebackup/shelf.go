@@ -73,8 +73,8 @@ func (s Shelf) Time(name string) (at time.Time, ok bool) {
 // time in the future was made with a wrong clock. It counts as the oldest, so that it does not displace the
 // good ones.
 func (s Shelf) List(now time.Time) ([]Kept, error) {
-	entries, err := os.ReadDir(s.Dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	entries, err := atomicfile.ReadDir(s.Dir)
+	if err != nil {
 		return nil, err
 	}
 	var list []Kept
@@ -134,8 +134,8 @@ func (s Shelf) Clear() error {
 
 // removeAll removes the files whose names ours accepts.
 func (s Shelf) removeAll(ours func(name string) bool) error {
-	entries, err := os.ReadDir(s.Dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	entries, err := atomicfile.ReadDir(s.Dir)
+	if err != nil {
 		return err
 	}
 	var failed []error

@@ -177,10 +177,8 @@ func CheckMountPoint(sys string, mounted host.Mounts, m Mount) error {
 		err := fmt.Errorf("%s (%s) is mounted at %s", other.Source, other.Type, m.Path)
 		return fault.Hint(err, "run umount %s and remove it from /etc/fstab", m.Path)
 	}
-	entries, err := os.ReadDir(filepath.Join(sys, m.Path))
+	entries, err := atomicfile.ReadDir(filepath.Join(sys, m.Path))
 	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil
 	case err != nil:
 		return err
 	case len(entries) > 0 && hasFiles(filepath.Join(sys, m.Path)):

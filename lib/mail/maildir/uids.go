@@ -34,10 +34,7 @@ func Folders(root string, visit func(dir string) error) error {
 
 // subdirs calls visit for either the hidden subdirectories of dir or the others.
 func subdirs(dir string, hidden bool, visit func(dir string) error) error {
-	entries, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
+	entries, err := atomicfile.ReadDir(dir)
 	for _, e := range entries {
 		if err == nil && e.IsDir() && strings.HasPrefix(e.Name(), ".") == hidden {
 			err = visit(filepath.Join(dir, e.Name()))

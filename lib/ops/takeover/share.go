@@ -2,9 +2,7 @@ package takeover
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -184,7 +182,7 @@ func (p *promotion) writeMount(files, share string) error {
 // share, to the share's path.
 func (p *promotion) moveMirror(files, share string) error {
 	to := filepath.Join(p.Root, share)
-	if entries, err := os.ReadDir(to); len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if entries, err := atomicfile.ReadDir(to); len(entries) > 0 || err != nil {
 		return err // it was moved already
 	}
 	if err := atomicfile.MkdirAll(filepath.Dir(to), 0o755); err != nil {

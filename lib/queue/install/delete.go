@@ -13,6 +13,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
 	"iwx/lib/queue/lint"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
@@ -68,8 +69,8 @@ type sweep struct {
 
 // contents returns the deletions in a directory, and whether they empty it.
 func (s *sweep) contents(dir string) (changes []Change, all bool) {
-	entries, err := os.ReadDir(filepath.Join(s.Root, dir))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	entries, err := atomicfile.ReadDir(filepath.Join(s.Root, dir))
+	if err != nil {
 		s.err = err
 	}
 	all = true

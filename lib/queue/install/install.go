@@ -285,10 +285,7 @@ func (j *journal) sync() error {
 
 // Prune removes the replaced files that have been kept for longer than keep.
 func (n Node) Prune(keep time.Duration, now time.Time) error {
-	dirs, err := os.ReadDir(n.Replaced)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
+	dirs, err := atomicfile.ReadDir(n.Replaced)
 	for _, dir := range dirs {
 		info, statErr := dir.Info()
 		if statErr != nil || !dir.IsDir() {

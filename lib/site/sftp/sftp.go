@@ -68,8 +68,8 @@ func Put(ctx context.Context, root string, specs []site.Spec) (warning string, e
 			return "", err
 		}
 	}
-	entries, err := os.ReadDir(s.keys())
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	entries, err := atomicfile.ReadDir(s.keys())
+	if err != nil {
 		return "", err
 	}
 	for _, e := range entries {

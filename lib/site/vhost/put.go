@@ -88,10 +88,7 @@ func (s *Server) Difference(domain, text string) string {
 
 // UnknownSites returns the domains that have a virtual host of iwx on this server, and are not known.
 func (s *Server) UnknownSites(known func(domain string) bool) (domains []string, err error) {
-	entries, err := os.ReadDir(s.belowRoot(s.sites))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
+	entries, err := atomicfile.ReadDir(s.belowRoot(s.sites))
 	for _, e := range entries {
 		if domain := domainOf(e.Name()); domain != "" && !e.IsDir() && !known(domain) {
 			domains = append(domains, domain)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"iwx/lib/site"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
@@ -50,8 +51,8 @@ func (t *Template) String() string {
 // administrator's replaces a built-in one with the same name and syntax.
 func Templates(root string) (list []Template, err error) {
 	names := map[string]bool{}
-	customFiles, err := os.ReadDir(host.At(root).Templates)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	customFiles, err := atomicfile.ReadDir(host.At(root).Templates)
+	if err != nil {
 		return nil, err
 	}
 	builtinFiles, _ := builtin.ReadDir("template") // it is embedded

@@ -306,3 +306,12 @@ func ReadText(path string) (string, error) {
 	}
 	return string(text), err
 }
+
+// ReadDir is like os.ReadDir, but takes a missing directory for an empty one.
+func ReadDir(dir string) ([]fs.DirEntry, error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return entries, err
+}

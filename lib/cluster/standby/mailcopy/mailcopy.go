@@ -126,10 +126,7 @@ func (s Spool) store(f frame, line []byte, text io.Reader) error {
 
 // copies returns the files of the messages, those of each mailbox together.
 func (s Spool) copies() ([]fs.DirEntry, error) {
-	entries, err := os.ReadDir(string(s))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
+	entries, err := atomicfile.ReadDir(string(s))
 	return slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return strings.HasPrefix(e.Name(), ".") }), err
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/site/account"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 )
 
@@ -123,8 +124,8 @@ func (p *Plan) readHomeOwners() error {
 	if homes == "" {
 		return nil
 	}
-	entries, err := os.ReadDir(filepath.Join(p.editor.Root, homes))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	entries, err := atomicfile.ReadDir(filepath.Join(p.editor.Root, homes))
+	if err != nil {
 		return err
 	}
 	for _, e := range entries {
