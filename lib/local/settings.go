@@ -4,7 +4,6 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"syscall"
 
 	"iwx/lib/sys/atomicfile"
 )
@@ -23,8 +22,8 @@ func writeLike(other, path string, text []byte) error {
 	if err != nil {
 		return err
 	}
-	owner := info.Sys().(*syscall.Stat_t)
-	return atomicfile.WriteAs(path, text, info.Mode().Perm(), int(owner.Uid), int(owner.Gid))
+	uid, gid := atomicfile.Owner(info)
+	return atomicfile.WriteAs(path, text, info.Mode().Perm(), uid, gid)
 }
 
 // PutSettingsBack writes text, the lost manager's iwx.toml, to path, and keeps the present file, if there is one, as

@@ -15,7 +15,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"unicode/utf16"
 
 	"iwx/lib/sys/atomicfile"
@@ -124,7 +123,7 @@ func nest(restored, into string) error {
 	if err := os.Rename(top, former); err != nil {
 		return err
 	}
-	uid, gid := Owner(info)
+	uid, gid := atomicfile.Owner(info)
 	mkdir := func(dir string) error { return cmp.Or(os.MkdirAll(dir, info.Mode().Perm()), os.Chown(dir, uid, gid)) }
 	subscriptions, done := "V\t2\n\n", map[string]bool{}
 	err = mkdir(top)
@@ -253,12 +252,6 @@ func subscribe(restored, live string, folders []string) error {
 	if len(lines) == known {
 		return nil
 	}
-	uid, gid := Owner(info)
+	uid, gid := atomicfile.Owner(info)
 	return atomicfile.WriteAs(filepath.Join(live, name), []byte(strings.Join(lines, "")), info.Mode(), uid, gid)
-}
-
-// Owner returns the user and the group of a file.
-func Owner(info fs.FileInfo) (uid, gid int) {
-	st := info.Sys().(*syscall.Stat_t)
-	return int(st.Uid), int(st.Gid)
 }

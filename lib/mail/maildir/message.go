@@ -104,7 +104,7 @@ func (a *Adder) Add(p Path, received time.Time, text io.Reader, accept func(head
 	if err != nil {
 		return false, err
 	}
-	uid, gid := Owner(root)
+	uid, gid := atomicfile.Owner(root)
 	temporary := filepath.Join(a.Root, ".iwx-message")
 	file, err := os.OpenFile(temporary, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {

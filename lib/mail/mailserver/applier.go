@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 
 	"iwx/lib/converge"
 	"iwx/lib/mail"
@@ -199,8 +198,8 @@ func (s *server) keep() error {
 		text, err := os.ReadFile(file)
 		info, statErr := os.Stat(file)
 		if err = cmp.Or(err, statErr); err == nil { // The original may be closed to others because it has passwords.
-			owner := info.Sys().(*syscall.Stat_t)
-			err = atomicfile.WriteAs(file+Former, text, info.Mode().Perm(), int(owner.Uid), int(owner.Gid))
+			uid, gid := atomicfile.Owner(info)
+			err = atomicfile.WriteAs(file+Former, text, info.Mode().Perm(), uid, gid)
 		}
 		if err != nil {
 			return err

@@ -266,8 +266,8 @@ func (r *Recovery) restoreFollowed() (n int, failed fault.List) {
 				err = errors.Join(err, atomicfile.RenameNew(stage.path(dir, name), r.onDisk(dir, name)))
 			}
 			if info, statErr := os.Stat(stage.path(dir)); err == nil && statErr == nil {
-				owner := info.Sys().(*syscall.Stat_t)
-				err = errors.Join(os.Chown(r.onDisk(dir), int(owner.Uid), int(owner.Gid)), os.Chmod(r.onDisk(dir), info.Mode()))
+				uid, gid := atomicfile.Owner(info)
+				err = errors.Join(os.Chown(r.onDisk(dir), uid, gid), os.Chmod(r.onDisk(dir), info.Mode()))
 				return r.noteRestored(r.onDisk(dir), found, err)
 			}
 			return err

@@ -212,7 +212,7 @@ func copyDir(from, to string) error {
 	if err != nil {
 		return err
 	}
-	uid, gid := maildir.Owner(info)
+	uid, gid := atomicfile.Owner(info)
 	if err := errors.Join(os.Chown(empty, uid, gid), os.Chmod(empty, info.Mode())); err != nil {
 		return err
 	}

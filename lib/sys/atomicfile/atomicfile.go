@@ -111,8 +111,7 @@ func (f *File) overwrite() error {
 		return err
 	}
 	defer to.Close()
-	owner := info.Sys().(*syscall.Stat_t)
-	if err := to.Chown(int(owner.Uid), int(owner.Gid)); err != nil {
+	if err := to.Chown(Owner(info)); err != nil {
 		return err
 	}
 	if err := to.Chmod(f.mode); err != nil {
@@ -314,4 +313,10 @@ func ReadDir(dir string) ([]fs.DirEntry, error) {
 		return nil, nil
 	}
 	return entries, err
+}
+
+// Owner returns the user and the group of a file, as WriteAs and os.Chown take them.
+func Owner(info fs.FileInfo) (uid, gid int) {
+	st := info.Sys().(*syscall.Stat_t)
+	return int(st.Uid), int(st.Gid)
 }

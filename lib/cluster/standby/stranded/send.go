@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"iwx/lib/mail/maildir"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
 )
 
@@ -153,7 +154,7 @@ func send(out io.Writer, path, file string) error {
 		return err
 	}
 	e := entry{Path: []byte(path), Mode: info.Mode(), Modified: info.ModTime().UnixNano()}
-	if e.UID, e.GID = maildir.Owner(info); !info.IsDir() {
+	if e.UID, e.GID = atomicfile.Owner(info); !info.IsDir() {
 		e.Size = info.Size()
 	}
 	if filepath.IsAbs(path) && e.Size-512*info.Sys().(*syscall.Stat_t).Blocks > maxHoles {

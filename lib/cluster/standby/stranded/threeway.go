@@ -15,7 +15,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/mail/maildir"
 	"iwx/lib/sys/atomicfile"
 )
 
@@ -128,7 +127,7 @@ func copyFile(from *os.File, info fs.FileInfo, path string) error {
 		return unix.ENOSPC
 	}
 	_, err = io.CopyN(to, from, info.Size())
-	if err := cmp.Or(err, to.Chown(maildir.Owner(info)), os.Chtimes(to.Name(), info.ModTime(), info.ModTime())); err != nil {
+	if err := cmp.Or(err, to.Chown(atomicfile.Owner(info)), os.Chtimes(to.Name(), info.ModTime(), info.ModTime())); err != nil {
 		return err
 	}
 	return to.Commit()
@@ -188,7 +187,7 @@ func (m *Merger) mergeDirMode(dir int, path string, e *entry) error {
 		return nil // it has been replaced, and its files are listed
 	}
 	defer live.Close()
-	uid, _ := maildir.Owner(info)
+	uid, _ := atomicfile.Owner(info)
 	return m.mergeMode(live, info.Mode(), e.Mode, e, uid == e.UID && m.known.has(modeKey(path, info.Mode())) && !m.known.has(lateKey(path)))
 }
 

@@ -11,12 +11,12 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/site/vhost"
 	"iwx/lib/site/webconf"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/lists"
 )
 
@@ -249,11 +249,11 @@ func (m *model) copyOwner(name string) error {
 		if err != nil || !info.IsDir() {
 			return err
 		}
-		st := info.Sys().(*syscall.Stat_t)
-		return m.dir.Lchown(name, int(st.Uid), int(st.Gid))
+		uid, gid := atomicfile.Owner(info)
+		return m.dir.Lchown(name, uid, gid)
 	}
-	st := info.Sys().(*syscall.Stat_t)
-	if err := m.dir.Lchown(name, int(st.Uid), int(st.Gid)); err != nil || info.Mode()&os.ModeSymlink != 0 {
+	uid, gid := atomicfile.Owner(info)
+	if err := m.dir.Lchown(name, uid, gid); err != nil || info.Mode()&os.ModeSymlink != 0 {
 		return err
 	}
 	return m.dir.Chmod(name, info.Mode().Perm())
