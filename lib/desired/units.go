@@ -3,7 +3,6 @@ package desired
 import (
 	"context"
 	"errors"
-	"net"
 	"os"
 	"path/filepath"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/sockets"
 )
 
 // unitDifferences returns how the virtual host and the unit of a site differ from its spec; entries may be empty.
@@ -116,11 +116,7 @@ func unreachableTargets(ctx context.Context, root string, specs []site.Spec) (li
 		if address == "" || specs[i].Suspended {
 			return nil
 		}
-		conn, err := new(net.Dialer).DialContext(ctx, network, address)
-		if err != nil {
-			return errors.Unwrap(err)
-		}
-		return conn.Close()
+		return errors.Unwrap(sockets.TryDial(ctx, network, address, 0))
 	})
 	for i, err := range results {
 		if err != nil {

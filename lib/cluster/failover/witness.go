@@ -54,10 +54,7 @@ const answerLimit = 2 * time.Second
 // Answers reports whether the manager's server reacts to a connection to its API. A refused connection counts:
 // that server is running, and may well be serving the sites.
 func Answers(ctx context.Context, api netip.AddrPort) bool {
-	conn, err := (&net.Dialer{Timeout: answerLimit}).DialContext(ctx, "tcp", api.String())
-	if err == nil {
-		conn.Close()
-	}
+	err := sockets.TryDial(ctx, "tcp", api.String(), answerLimit)
 	return err == nil || errors.Is(err, syscall.ECONNREFUSED)
 }
 

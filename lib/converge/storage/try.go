@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/sockets"
 )
 
 // TryLimit is the time limit for a test mount.
@@ -62,11 +62,10 @@ func reach(ctx context.Context, m Mount) error {
 		_, err := exec.LookPath("mount.ceph")
 		return fault.Hint(map[bool]error{true: errors.New("mount.ceph is not installed")}[err != nil], "iwx-cluster-setup install ceph")
 	}
-	conn, err := (&net.Dialer{Timeout: TryLimit / 2}).DialContext(ctx, "tcp", Endpoint(m.Source))
-	if err != nil {
+	if err := sockets.TryDial(ctx, "tcp", Endpoint(m.Source), TryLimit/2); err != nil {
 		return fmt.Errorf("the NFS server is not responding: %w", err)
 	}
-	return conn.Close()
+	return nil
 }
 
 // tryAt mounts a source on a new directory below dir while use runs.

@@ -3,13 +3,13 @@ package export
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
 	"iwx/lib/lb"
+	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/wait"
 )
 
@@ -63,11 +63,9 @@ func (s virtualService) closed(ctx context.Context, port uint16) string {
 		servers = append(servers, realServer{Name: "the manager", Address: s.AtManager.Addr()})
 	}
 	for _, m := range servers {
-		conn, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", netip.AddrPortFrom(m.Address, port).String())
-		if err != nil {
+		if sockets.TryDial(ctx, "tcp", netip.AddrPortFrom(m.Address, port).String(), 2*time.Second) != nil {
 			return fmt.Sprintf("port %d of %s is closed", port, m.Name)
 		}
-		conn.Close()
 	}
 	return ""
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/systemd"
 )
 
@@ -207,14 +207,5 @@ func startFilter(ctx context.Context, changed bool) error {
 
 // answers reports whether rspamd runs.
 func (s *server) answers(ctx context.Context) bool {
-	return accepts(ctx, "unix", filepath.Join(s.Queue, milterSocket))
-}
-
-// accepts reports whether a program listens at an address.
-func accepts(ctx context.Context, network, address string) bool {
-	conn, err := (&net.Dialer{}).DialContext(ctx, network, address)
-	if err == nil {
-		conn.Close()
-	}
-	return err == nil
+	return sockets.TryDial(ctx, "unix", filepath.Join(s.Queue, milterSocket), 0) == nil
 }

@@ -16,6 +16,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/systemd"
 )
 
@@ -173,7 +174,7 @@ func (p Places) restoreSRS() (found bool, err error) {
 
 // srsRuns reports whether postsrsd runs, or is not needed.
 func (s *server) srsRuns(ctx context.Context) bool {
-	return !s.srs || accepts(ctx, "tcp", netip.AddrPortFrom(s.spec.loopback(), srsForward).String())
+	return !s.srs || sockets.TryDial(ctx, "tcp", netip.AddrPortFrom(s.spec.loopback(), srsForward).String(), 0) == nil
 }
 
 // startSRS starts or restarts postsrsd.

@@ -3,7 +3,6 @@ package unit
 import (
 	"context"
 	"errors"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +13,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
@@ -55,10 +55,7 @@ func (u Units) load(ctx context.Context, domains []string) error {
 
 // DaemonRuns reports whether the daemon listens.
 func (u Units) DaemonRuns() bool {
-	conn, err := net.Dial("unix", u.ControlSocket())
-	if err == nil {
-		conn.Close()
-	}
+	err := sockets.TryDial(context.Background(), "unix", u.ControlSocket(), 0)
 	return err == nil || errors.Is(err, syscall.EAGAIN)
 }
 

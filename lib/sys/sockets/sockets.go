@@ -98,6 +98,15 @@ func FreeBind(options ...int) func(network, address string, c syscall.RawConn) e
 	}
 }
 
+// TryDial connects to an address and hangs up at once. With a limit of 0, only ctx ends the wait.
+func TryDial(ctx context.Context, network, address string, limit time.Duration) error {
+	conn, err := (&net.Dialer{Timeout: limit}).DialContext(ctx, network, address)
+	if err == nil {
+		conn.Close()
+	}
+	return err
+}
+
 // TryBind listens at a TCP address for a moment, with [FreeBind]. The error wraps
 // EADDRINUSE if another socket has the port.
 func TryBind(ctx context.Context, addr netip.AddrPort, options ...int) error {

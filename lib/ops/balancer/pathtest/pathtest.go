@@ -12,7 +12,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -26,6 +25,7 @@ import (
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/wait"
 )
 
@@ -118,13 +118,12 @@ func visit(ctx context.Context, at netip.AddrPort) health.Outcome {
 	if source := host.SourceTo(at.Addr()); !source.IsGlobalUnicast() || source == at.Addr() {
 		return ""
 	}
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", at.String())
+	err := sockets.TryDial(ctx, "tcp", at.String(), 0)
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		return health.Refused
 	} else if err != nil {
 		return health.TimedOut
 	}
-	conn.Close()
 	return health.OK
 }
 

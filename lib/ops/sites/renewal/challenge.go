@@ -28,6 +28,7 @@ import (
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/wait"
 )
 
@@ -184,11 +185,10 @@ func probeCertificate(ctx context.Context, addr netip.Addr, domain string, der [
 	conn, err := dialer.DialContext(ctx, "tcp", netip.AddrPortFrom(addr, 443).String())
 	if err != nil {
 		// Port 80 shows whether the server is down, or has not loaded its HTTPS configuration yet.
-		plain, down := tcp.DialContext(ctx, "tcp", netip.AddrPortFrom(addr, 80).String())
-		if down != nil {
+		if down := sockets.TryDial(ctx, "tcp", netip.AddrPortFrom(addr, 80).String(), probeLimit); down != nil {
 			return "", down
 		}
-		return fmt.Sprintf("does not serve %s over HTTPS: %v", domain, err), plain.Close()
+		return fmt.Sprintf("does not serve %s over HTTPS: %v", domain, err), nil
 	}
 	defer conn.Close()
 	if peer := conn.(*tls.Conn).ConnectionState().PeerCertificates; len(peer) == 0 || !bytes.Equal(peer[0].Raw, der) {
