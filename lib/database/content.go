@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
@@ -57,6 +58,16 @@ type Content struct {
 	hasTables  map[string]bool     // by database
 	marked     map[string]bool     // by database: it has the table formerMark
 	accounts   map[string][]string // by user: the hosts
+}
+
+// Inspect is Open followed by Server.Read. The content is never nil, even after an error.
+func Inspect(ctx context.Context, here *local.Server, names ...string) (*Server, *Content, error) {
+	s, err := Open(ctx, here)
+	if err != nil {
+		return nil, &Content{}, err
+	}
+	c, err := s.Read(ctx, names...)
+	return s, c, err
 }
 
 // Read lists the databases and accounts on the server, and learns its dialect. If names are given, Content.Has knows

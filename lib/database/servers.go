@@ -24,11 +24,7 @@ func eachAccount(ctx context.Context, here *local.Server, do func(*Server, *site
 	if len(sites) == 0 || here.Config.Database.Server == "" {
 		return err
 	}
-	s, err := Open(ctx, here)
-	if err != nil {
-		return err
-	}
-	c, err := s.Read(ctx, sites[0].Name) // the tables do not matter
+	s, c, err := Inspect(ctx, here, sites[0].Name) // the tables do not matter
 	for _, of := range sites {
 		if c.accounts[of.Name] != nil {
 			err = errors.Join(err, do(s, of, c))

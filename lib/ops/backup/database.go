@@ -213,11 +213,7 @@ func (r *Recovery) restoreLostDatabases() (int, error) {
 	if err != nil || len(list) == 0 {
 		return 0, err
 	}
-	server, err := database.Open(r.ctx, r.Server)
-	if err != nil {
-		return 0, err
-	}
-	content, err := server.Read(r.ctx)
+	server, content, err := database.Inspect(r.ctx, r.Server)
 	if err != nil {
 		return 0, err
 	}

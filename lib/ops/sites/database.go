@@ -65,10 +65,8 @@ func (e *Editor) checkDatabases(ctx context.Context, ch *Change, users []user) (
 	if len(touched)+len(d.users) == 0 {
 		return nil
 	}
-	if d.server, err = database.Open(ctx, e.Server); err != nil {
-		return err
-	}
-	if d.content, err = d.server.Read(ctx, append(database.Names(touched), "mysql")...); err != nil {
+	d.server, d.content, err = database.Inspect(ctx, e.Server, append(database.Names(touched), "mysql")...)
+	if err != nil {
 		return err
 	}
 	return e.checkNamesFree(ctx, d.content, users)
@@ -171,11 +169,7 @@ func (e *Editor) undoDatabases(ctx context.Context, users []user, loaded bool) {
 		if len(created)+len(begun)+len(u.former().DatabaseUsers) == 0 {
 			continue
 		}
-		server, err := database.Open(ctx, e.Server)
-		var content *database.Content
-		if err == nil {
-			content, err = server.Read(ctx, database.Names(created)...)
-		}
+		server, content, err := database.Inspect(ctx, e.Server, database.Names(created)...)
 		for _, of := range created {
 			if err == nil && content.Has(of.Name) && !loaded { // somebody else's
 				continue
@@ -225,11 +219,7 @@ func (e *Editor) dropDatabases(ctx context.Context, rows []state.SiteRow, users 
 		}
 		return nil
 	}
-	var content *database.Content
-	server, serverErr := database.Open(ctx, e.Server)
-	if serverErr == nil {
-		content, serverErr = server.Read(ctx, database.Names(list)...)
-	}
+	server, content, serverErr := database.Inspect(ctx, e.Server, database.Names(list)...)
 	for _, of := range list {
 		err := serverErr
 		if err == nil {

@@ -312,11 +312,7 @@ func (d *databases) reportDatabases(sites []*site.Database) {
 	if len(sites) == 0 {
 		return
 	}
-	content := &database.Content{}
-	server, err := database.Open(d.Ctx, d.Server)
-	if err == nil {
-		content, err = server.Read(d.Ctx)
-	}
+	_, content, err := database.Inspect(d.Ctx, d.Server)
 	lost := database.Lost(d.Root, sites, content)
 	if len(lost) == 0 {
 		return

@@ -36,11 +36,7 @@ func (v *dumpVerb) Run(c *cli.Context, server *local.Server) error {
 	if c.IsTerminal(c.Stdout) {
 		return fault.Hint(fault.New(fault.Usage, "refusing to write a dump to a terminal"), "iwx-database dump %s %s >%[2]s.sql", v.Domain, of.Name)
 	}
-	databases, err := database.Open(c, server)
-	if err != nil {
-		return err
-	}
-	content, err := databases.Read(c, of.Name)
+	databases, content, err := database.Inspect(c, server, of.Name)
 	if err != nil {
 		return err
 	}

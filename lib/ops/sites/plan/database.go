@@ -41,11 +41,7 @@ type login struct {
 // fails if the site's database is lost and has to be recovered from its dump first. It changes nothing on the
 // server.
 func (p *Plan) checkLogin(of *site.Database) error {
-	server, err := database.Open(p.ctx, p.editor.Server)
-	if err != nil {
-		return err
-	}
-	content, err := server.Read(p.ctx, of.Name)
+	server, content, err := database.Inspect(p.ctx, p.editor.Server, of.Name)
 	if err != nil {
 		return err
 	}
