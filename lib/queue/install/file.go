@@ -136,11 +136,3 @@ func move(from, to string) error {
 	}
 	return atomicfile.Remove(from) // rename(2) leaves both names if they are the same file
 }
-
-// withoutPath returns err without the name of a temporary file, which means nothing to the operator.
-func withoutPath(err error) error {
-	if errno, ok := errors.AsType[syscall.Errno](err); ok {
-		return errno
-	}
-	return err
-}

@@ -176,7 +176,7 @@ func (j *journal) write() error {
 			}
 		}
 		if err != nil {
-			return fmt.Errorf("cannot write %s: %w", c.Target, withoutPath(err))
+			return fmt.Errorf("cannot write %s: %w", c.Target, fault.Cause(err)) // A temporary name means nothing to the operator.
 		}
 	}
 	if err := j.sync(); err != nil {
@@ -187,7 +187,7 @@ func (j *journal) write() error {
 			continue
 		}
 		if err := move(j.beside(i, "new"), c.Target); err != nil {
-			return fmt.Errorf("cannot replace %s: %w", c.Target, withoutPath(err))
+			return fmt.Errorf("cannot replace %s: %w", c.Target, fault.Cause(err))
 		}
 	}
 	return j.sync()

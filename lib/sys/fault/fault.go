@@ -128,7 +128,7 @@ func Message(err error) string {
 			plain = plainPath(e.New, e.Err)
 		case *net.OpError:
 			if e.Addr != nil && e.Err != nil {
-				plain = e.Addr.String() + ": " + cause(e.Err)
+				plain = e.Addr.String() + ": " + Cause(e.Err).Error()
 			}
 		}
 		if plain != "" {
@@ -175,16 +175,15 @@ func plainPath(path string, err error) string {
 	case errors.Is(err, fs.ErrNotExist):
 		return path + " does not exist"
 	}
-	return path + ": " + cause(err)
+	return path + ": " + Cause(err).Error()
 }
 
-// cause returns the kernel's text for an error of a system call, without the
-// call.
-func cause(err error) string {
+// Cause returns the kernel's error for a failed system call, without the call and its path. Other errors stay as they are.
+func Cause(err error) error {
 	if number, ok := errors.AsType[syscall.Errno](err); ok {
-		return number.Error()
+		return number
 	}
-	return err.Error()
+	return err
 }
 
 // WithTimeout is context.WithTimeout, and names the work in the error that ExplainTimeout
