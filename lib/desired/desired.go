@@ -69,7 +69,7 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 		prober := NewProber(now)
 		list[storage.KindExport] = &storage.Exporter{File: storage.ExportsFile, Table: storage.TableFile, Leases: storage.LeasesFile, Command: command.Run, Systemctl: systemd.Do}
 		list[storage.KindMount] = &storage.Mounter{
-			UnitDir: storage.UnitDir, KeyDir: filepath.Dir(s.State), Mountinfo: storage.Mountinfo, Systemctl: systemd.Do, SourcePorts: storage.SourcePortsDir, Services: lb.Ports(lb.Services()), Client: storage.LocalClient(),
+			UnitDir: storage.UnitDir, KeyDir: filepath.Dir(s.State), Mountinfo: host.Mountinfo, Systemctl: systemd.Do, SourcePorts: storage.SourcePortsDir, Services: lb.Ports(lb.Services()), Client: storage.LocalClient(),
 			Try: func(ctx context.Context, m storage.Mount) error {
 				return storage.Try(ctx, command.Run, s.Run, m)
 			},

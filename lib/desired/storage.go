@@ -12,6 +12,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/converge/storage"
 	"iwx/lib/state"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 )
 
@@ -68,7 +69,7 @@ func (c *Cluster) addMounts(profile *items, n *cluster.Registration) {
 
 // NewProber returns a prober of this server's mounts.
 func NewProber(now func() time.Time) *storage.Prober {
-	return &storage.Prober{Mountinfo: storage.Mountinfo, Probe: storage.Statfs, Now: now}
+	return &storage.Prober{Mountinfo: host.Mountinfo, Probe: storage.Statfs, Now: now}
 }
 
 // NewWatcher returns the watcher with which a daemon checks the mounts in this server's profile.

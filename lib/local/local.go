@@ -294,6 +294,6 @@ func (s *Server) FullDisks() []string {
 	if s.Sandboxed() {
 		return nil
 	}
-	text, _ := os.ReadFile("/proc/self/mountinfo") // it is always there
-	return host.ParseMounts(string(text)).NearlyFull()
+	mounts, _ := host.ReadMounts(host.Mountinfo) // it is always there
+	return mounts.NearlyFull()
 }

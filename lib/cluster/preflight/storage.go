@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"os"
 	"path/filepath"
 	"strings"
 
@@ -83,7 +82,7 @@ func (h Host) shares(context.Context) Result {
 	if r, yes := h.unshared(); yes {
 		return r
 	}
-	mounted, err := os.ReadFile(filepath.Join(h.Sys, storage.Mountinfo))
+	mounts, err := host.ReadMounts(filepath.Join(h.Sys, host.Mountinfo))
 	if err != nil {
 		return fail("", "%v", err)
 	}
@@ -93,7 +92,7 @@ func (h Host) shares(context.Context) Result {
 			return fail(fault.HintOf(err), "%v", err)
 		}
 		// A client that invents file handles reaches the whole file system, exports(5).
-		if at := host.ParseMounts(string(mounted)).At(path); len(at) == 0 || at[0].Root != "/" {
+		if at := mounts.At(path); len(at) == 0 || at[0].Root != "/" {
 			parts = append(parts, path)
 		}
 	}
@@ -110,11 +109,10 @@ func (h Host) mounts(ctx context.Context) Result {
 	if r, yes := h.unshared(); yes {
 		return r
 	}
-	info, err := os.ReadFile(filepath.Join(h.Sys, "proc/self/mountinfo"))
+	mounted, err := host.ReadMounts(filepath.Join(h.Sys, host.Mountinfo))
 	if err != nil {
 		return warn("", "cannot list the mounts: %v", err)
 	}
-	mounted := host.ParseMounts(string(info))
 	own, err := storage.Mounts(h.Storage, true)
 	nodes, nodeErr := storage.Mounts(h.Storage, false)
 	if err = cmp.Or(err, nodeErr); err != nil {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"strings"
 	"sync"
 	"time"
@@ -56,7 +55,7 @@ func (p *Prober) remark(m Mount) string {
 // Check returns the health of the mounts, in their order, within little more than the limit.
 // If a probe of a mount cannot be killed, the mount is not probed again until it ends.
 func (p *Prober) Check(ctx context.Context, mounts []Mount) []converge.MountHealth {
-	info, err := os.ReadFile(p.Mountinfo)
+	all, err := host.ReadMounts(p.Mountinfo)
 	found := make([]converge.MountHealth, len(mounts))
 	var probes sync.WaitGroup
 	for i, m := range mounts {
@@ -65,7 +64,6 @@ func (p *Prober) Check(ctx context.Context, mounts []Mount) []converge.MountHeal
 			found[i].Error = err.Error()
 			continue
 		}
-		all := host.ParseMounts(string(info))
 		here := all.At(m.Path)
 		if len(here) == 0 || !IsShare(here[0]) {
 			continue

@@ -23,13 +23,10 @@ import (
 // UnitDir is the directory of an administrator's units, systemd.unit(5).
 const UnitDir = "/etc/systemd/system"
 
-// Mountinfo is the kernel's list of mounts, proc(5).
-const Mountinfo = "/proc/self/mountinfo"
-
 // Mounter is the applier of KindMount: a mount unit and an automount unit.
 type Mounter struct {
 	UnitDir   string // UnitDir but in tests
-	Mountinfo string // Mountinfo but in tests
+	Mountinfo string // host.Mountinfo but in tests
 	KeyDir    string // for the secrets of CephFS
 	Systemctl Systemctl
 	// SourcePorts is SourcePortsDir except in tests. Services are the ports that
@@ -77,8 +74,8 @@ func (m *Mounter) begin(item converge.Item) (*mounting, error) {
 
 // readMounts reads the mounts at the mount point.
 func (g *mounting) readMounts() error {
-	info, err := os.ReadFile(g.Mountinfo)
-	g.here = host.ParseMounts(string(info)).At(g.Path)
+	mounts, err := host.ReadMounts(g.Mountinfo)
+	g.here = mounts.At(g.Path)
 	return err
 }
 
@@ -209,9 +206,9 @@ func (m *Mounter) Apply(ctx context.Context, item converge.Item) error {
 		return err
 	}
 	portsErr := m.setSourcePorts() // before the mount, which takes one of them
-	info, err := os.ReadFile(g.Mountinfo)
+	mounts, err := host.ReadMounts(g.Mountinfo)
 	if err == nil {
-		err = m.Client.setIdentifier(host.ParseMounts(string(info)))
+		err = m.Client.setIdentifier(mounts)
 	}
 	mountErr := g.apply(ctx)
 	if mountErr == nil && m.Mounted != nil {
@@ -367,8 +364,8 @@ func (g *mounting) detach(ctx context.Context, source string) error {
 // any that remain.
 func (g *mounting) detachViews(ctx context.Context, source string) {
 	remaining := func() []string {
-		info, _ := os.ReadFile(g.Mountinfo)
-		return views(host.ParseMounts(string(info)), source)
+		mounts, _ := host.ReadMounts(g.Mountinfo)
+		return views(mounts, source)
 	}
 	for _, path := range remaining() {
 		release(ctx, func() bool { return !slices.Contains(remaining(), path) }, "umount", "--lazy", "--no-canonicalize", "--internal-only", path)

@@ -156,7 +156,7 @@ func Delegated(dir string) bool {
 func HasFormerKey(dir string) bool {
 	share, options := unitOptions(dir)
 	i := slices.IndexFunc(options, func(option string) bool { return strings.HasPrefix(option, "name=") })
-	info, _ := os.ReadFile(Mountinfo)
-	here := host.ParseMounts(string(info)).At(share)
+	mounts, _ := host.ReadMounts(host.Mountinfo)
+	here := mounts.At(share)
 	return i >= 0 && len(here) > 0 && here[0].Type == "ceph" && !slices.Contains(strings.Split(here[0].Shared, ","), options[i])
 }

@@ -95,8 +95,8 @@ func (s *Server) unmountStale(ctx context.Context, dir string) error {
 // DropLocalViews unmounts Apache's views of a share that has just been mounted, except those of the share itself. A request that came
 // before has left one of an empty directory, for which Apache answers 403. The next request mounts them again.
 func DropLocalViews(share string) {
-	info, _ := os.ReadFile(storage.Mountinfo)
-	for _, m := range host.ParseMounts(string(info)) {
+	mounts, _ := host.ReadMounts(host.Mountinfo)
+	for _, m := range mounts {
 		isView := host.Within(m.Path, MountRoot+share) || host.Within(m.Path, sourceRoot+share)
 		if isView && m.Type != "autofs" && !storage.IsShare(m) {
 			_ = syscall.Unmount(m.Path, syscall.MNT_DETACH) // iwx-site check reports one that stays
@@ -123,8 +123,8 @@ func (s *Server) mountOptions(ctx context.Context, dir string) (options string, 
 	if err != nil {
 		return "", false, err
 	}
-	info, err := os.ReadFile(namespace + "/mountinfo")
-	if here := host.ParseMounts(string(info)).At(MountRoot + dir); len(here) > 0 {
+	mounts, err := host.ReadMounts(namespace + "/mountinfo")
+	if here := mounts.At(MountRoot + dir); len(here) > 0 {
 		return here[0].Options, true, nil
 	}
 	return "", false, err

@@ -166,8 +166,8 @@ func mountSites(t *testing.T, homes string) {
 			t.Errorf("without a site: %v", err)
 		}
 	}
-	info, err := os.ReadFile("/proc/thread-self/mountinfo")
-	if here := host.ParseMounts(string(info)).At(at); err != nil || len(here) > 0 {
+	mounts, err := host.ReadMounts("/proc/thread-self/mountinfo")
+	if here := mounts.At(at); err != nil || len(here) > 0 {
 		t.Errorf("it is still mounted: %v, %v", here, err)
 	}
 	if left, err := os.ReadDir("/etc/systemd/system"); len(left) > 0 {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"math"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -106,6 +107,15 @@ type Mount struct {
 
 // Mounts is a list of mounts, the last mounted last.
 type Mounts []Mount
+
+// Mountinfo is the kernel's list of mounts, proc(5).
+const Mountinfo = "/proc/self/mountinfo"
+
+// ReadMounts returns the mounts in a file such as Mountinfo.
+func ReadMounts(file string) (Mounts, error) {
+	text, err := os.ReadFile(file)
+	return ParseMounts(string(text)), err
+}
 
 // ParseMounts reads the text of /proc/self/mountinfo, proc(5). It skips malformed lines.
 func ParseMounts(text string) (list Mounts) {

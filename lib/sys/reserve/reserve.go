@@ -88,8 +88,8 @@ type volume struct {
 
 // mountOf returns the mount that holds a path. It does not touch the path, which may hang.
 func mountOf(path string) (found host.Mount) {
-	text, _ := os.ReadFile("/proc/self/mountinfo") // It is always there.
-	for _, m := range host.ParseMounts(string(text)) {
+	mounts, _ := host.ReadMounts(host.Mountinfo) // It is always there.
+	for _, m := range mounts {
 		if host.Within(path, m.Path) && len(m.Path) >= len(found.Path) {
 			found = m
 		}

@@ -161,13 +161,13 @@ func Mount(share string) (*os.File, error) {
 func check(share string) error {
 	var fs unix.Statfs_t
 	root, missing := filepath.EvalSymlinks(share)
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	mounts, err := host.ReadMounts(host.Mountinfo)
 	switch err := cmp.Or(err, missing, unix.Statfs(share, &fs)); {
 	case err != nil:
 		return err
 	case fs.Type != unix.EXT4_SUPER_MAGIC && fs.Type != unix.XFS_SUPER_MAGIC: // Others have subvolumes, or other writers.
 		return errors.New("its file system is neither ext4 nor XFS")
-	case slices.ContainsFunc(host.ParseMounts(string(mounts)), func(m host.Mount) bool { return strings.HasPrefix(m.Path, root+"/") }):
+	case slices.ContainsFunc(mounts, func(m host.Mount) bool { return strings.HasPrefix(m.Path, root+"/") }):
 		return errors.New("another file system is mounted inside it")
 	}
 	return nil
