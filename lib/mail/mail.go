@@ -3,6 +3,8 @@
 package mail
 
 import (
+	"crypto/x509"
+	"encoding/pem"
 	"os/exec"
 	"slices"
 	"strings"
@@ -148,4 +150,14 @@ type Late struct {
 	To         string    `json:"to"`                   // of the newest
 	Reason     string    `json:"reason"`               // likewise
 	Widespread bool      `json:"widespread,omitempty"` // A mistyped address does not explain it.
+}
+
+// Leaf returns the first certificate in an entry of Directory.Certificates, or an empty one if there is none.
+func Leaf(text []byte) *x509.Certificate {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
+			return leaf
+		}
+	}
+	return &x509.Certificate{}
 }

@@ -3,9 +3,7 @@ package state
 import (
 	"context"
 	"crypto/sha256"
-	"crypto/x509"
 	"database/sql"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"maps"
@@ -62,7 +60,7 @@ func (t *tx) mailCertificates() (map[string]string, error) {
 		var pair []byte
 		err := r.Scan(&domain, &sendOnly, &name, &digest, &pair)
 		host, other := mail.Host(domain), [2]string{domain, digest}
-		if name == host || name == "*."+domain || covers(pair, host) {
+		if name == host || name == "*."+domain || mail.Leaf(pair).VerifyHostname(host) == nil {
 			digests[host] = digest
 		}
 		if !sendOnly && others[other] == "" && name != "*."+domain {
@@ -76,17 +74,6 @@ func (t *tx) mailCertificates() (map[string]string, error) {
 		}
 	}
 	return digests, err
-}
-
-// covers reports whether the first certificate in PEM text is valid for a host name.
-func covers(text []byte, host string) bool {
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type == "CERTIFICATE" {
-			leaf, err := x509.ParseCertificate(block.Bytes)
-			return err == nil && leaf.VerifyHostname(host) == nil
-		}
-	}
-	return false
 }
 
 // mailSenders returns the names of each site, its domain first, by its user. Each change of them raises the revision

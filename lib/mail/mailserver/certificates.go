@@ -1,7 +1,6 @@
 package mailserver
 
 import (
-	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -27,7 +26,7 @@ func (b *addressBook) servedNames() map[string][]string {
 	served, taken := map[string][]string{}, map[string]bool{}
 	for _, key := range slices.Sorted(maps.Keys(b.Certificates)) {
 		served[key] = []string{key}
-		for _, name := range leafNames(b.Certificates[key]) {
+		for _, name := range mail.Leaf(b.Certificates[key]).DNSNames {
 			name = strings.ToLower(name)
 			domain := b.enclosing(name)
 			if _, hosted := b.receives[domain]; hosted && domain != b.enclosing(key) {
@@ -39,16 +38,6 @@ func (b *addressBook) servedNames() map[string][]string {
 		}
 	}
 	return served
-}
-
-// leafNames returns the names of the first certificate in PEM text.
-func leafNames(text []byte) []string {
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
-			return leaf.DNSNames
-		}
-	}
-	return nil
 }
 
 // certificateNames returns the file that tells Dovecot which certificate belongs to which name.
