@@ -61,19 +61,16 @@ func (s *Server) Run(ctx context.Context) error {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	var checking sync.WaitGroup
-	var checkerErr error // why the checks have ended: answers would be out of date
-	checking.Go(func() {
+	checked := panics.Start(func() error { // Without the checks, the answers would be out of date.
 		defer cancel()
-		checkerErr = panics.Try(s.Log, "service checks", func() error { return s.checker.Run(ctx) })
+		return panics.Try(s.Log, "service checks", func() error { return s.checker.Run(ctx) })
 	})
 	var err error
 	for err == nil && ctx.Err() == nil {
 		err = s.serve(ctx) // returns nil when there is another address to listen at
 	}
 	cancel()
-	checking.Wait()
-	return errors.Join(err, checkerErr)
+	return errors.Join(err, <-checked)
 }
 
 // serve serves at the address in the settings, until that changes or ctx is done.

@@ -8,7 +8,6 @@ import (
 	"io"
 	"net"
 	"slices"
-	"sync"
 	"time"
 
 	"iwx/lib/cluster"
@@ -86,17 +85,6 @@ func Run(caller context.Context, s *local.Server, o Options) ([]Result, error) {
 	ctx, stop := context.WithCancelCause(caller)
 	defer stop(nil)
 	results := make([]Result, len(calls))
-	var running sync.WaitGroup
-	for i, c := range calls {
-		running.Go(func() {
-			defer close(c.ended)
-			results[i] = Result{Server: o.Servers[i], Attempt: unknown("internal error")}
-			_ = panics.Catch(func() error {
-				results[i].Attempt = c.run(ctx, s.Run, order{ID: record.ID, Command: body, Input: o.Input != nil})
-				return nil
-			})
-		})
-	}
 	if o.Input != nil {
 		go func() {
 			if err := panics.Catch(func() error { return broadcast(o.Input, calls) }); err != nil {
@@ -104,7 +92,12 @@ func Run(caller context.Context, s *local.Server, o Options) ([]Result, error) {
 			}
 		}()
 	}
-	running.Wait()
+	panics.Each(len(calls), len(calls), func(i int) error {
+		defer close(calls[i].ended)
+		results[i] = Result{Server: o.Servers[i], Attempt: unknown("internal error")}
+		results[i].Attempt = calls[i].run(ctx, s.Run, order{ID: record.ID, Command: body, Input: o.Input != nil})
+		return nil
+	})
 	if err := appendRecord(s.Paths, &Record{ID: record.ID, Result: Summarize(results)}); err != nil {
 		s.Warnf("cannot record the result: %v", err)
 	}
