@@ -16,7 +16,6 @@ package bind
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -27,8 +26,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
@@ -228,28 +225,14 @@ func (s *Server) ServeZone(ctx context.Context, z Zone) bool {
 }
 
 // ZoneStamp identifies the state of a zone's file; "" if there is none.
-func (s *Server) ZoneStamp(name string) string { return string(stamp(s.zoneFile(name))) }
-
-// stamp returns bytes that change whenever the content, mode or owner of a file does: its inode, size, mode
-// and ctime. It returns nil if the file does not exist.
-func stamp(path string) (id []byte) {
-	var stat unix.Stat_t
-	if unix.Stat(path, &stat) != nil {
-		return nil
-	}
-	id = make([]byte, 0, 32)
-	for _, n := range []uint64{stat.Ino, uint64(stat.Size), uint64(stat.Mode), uint64(stat.Ctim.Nano())} {
-		id = binary.BigEndian.AppendUint64(id, n)
-	}
-	return id
-}
+func (s *Server) ZoneStamp(name string) string { return atomicfile.Stamp(s.zoneFile(name)) }
 
 // Stamp identifies the state of our files, of those that include them, and of others. It does not read them. Of
 // the zones it has the catalog, and which files there are; ZoneStamp has the rest.
 func (s *Server) Stamp(others ...string) string {
 	sum := sha256.New()
 	for _, path := range append([]string{s.config, s.include, s.ours(), s.options(), s.pendingFile(), s.zones, s.zoneFile(Catalog)}, others...) {
-		sum.Write(append([]byte(path), stamp(path)...))
+		sum.Write(append([]byte(path), atomicfile.Stamp(path)...))
 	}
 	return string(sum.Sum(nil))
 }

@@ -12,8 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/input"
@@ -86,11 +84,11 @@ func (s *Server) describe(names []string, before tested) tested {
 			}
 			continue
 		}
-		file, own := before.hosts[name], stamp(path)
-		if file.stamp != own+stamp(file.certificate) || own == "" {
+		file, own := before.hosts[name], atomicfile.Stamp(path)
+		if file.stamp != own+atomicfile.Stamp(file.certificate) || own == "" {
 			text, err := atomicfile.ReadText(path)
 			file.certificate, file.contained = selfContained(text)
-			file.stamp, file.contained = own+stamp(file.certificate), file.contained && err == nil && own != ""
+			file.stamp, file.contained = own+atomicfile.Stamp(file.certificate), file.contained && err == nil && own != ""
 		}
 		if now.hosts[name] = file; !file.contained {
 			rest = append(rest, path)
@@ -99,23 +97,10 @@ func (s *Server) describe(names []string, before tested) tested {
 	slices.Sort(rest)
 	sum := sha256.New()
 	for _, path := range rest {
-		fmt.Fprintln(sum, path, stamp(path))
+		fmt.Fprintln(sum, path, atomicfile.Stamp(path))
 	}
 	now.rest = fmt.Sprintf("%x", sum.Sum(nil))
 	return now
-}
-
-// stamp returns a text that changes whenever a file does: its inode, size and ctime; "" if there is no file.
-func stamp(path string) string {
-	var stat unix.Stat_t
-	if path == "" || unix.Stat(path, &stat) != nil {
-		return ""
-	}
-	text := make([]byte, 0, 64)
-	for _, n := range []uint64{stat.Ino, uint64(stat.Size), uint64(stat.Ctim.Nano())} {
-		text = append(strconv.AppendUint(text, n, 16), '.')
-	}
-	return string(text)
 }
 
 // encode returns the text for readTested: the digest, and a line for each virtual host.

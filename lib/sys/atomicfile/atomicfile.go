@@ -320,3 +320,12 @@ func Owner(info fs.FileInfo) (uid, gid int) {
 	st := info.Sys().(*syscall.Stat_t)
 	return int(st.Uid), int(st.Gid)
 }
+
+// Stamp returns a text that changes whenever a file's content, mode or owner does. It is "" if there is no file.
+func Stamp(path string) string {
+	var stat syscall.Stat_t
+	if path == "" || syscall.Stat(path, &stat) != nil {
+		return ""
+	}
+	return fmt.Sprintf("%x.%x.%x.%x.", stat.Ino, stat.Size, stat.Mode, stat.Ctim.Nano())
+}
