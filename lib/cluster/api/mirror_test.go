@@ -3,7 +3,9 @@ package api_test
 import (
 	"context"
 	"io"
+	"net/netip"
 	"os"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -52,5 +54,17 @@ func TestMirrorLeavesNothing(t *testing.T) {
 	}
 	if left := ctx.waits.Load(); left != 0 {
 		t.Errorf("%d connections are kept", left)
+	}
+}
+
+// OpenChannel refuses, and names the address that it was given.
+func (c *captured) OpenChannel(_ context.Context, _ string, remote netip.Addr, _ *cluster.ChannelRequest) (*os.File, error) {
+	return nil, cluster.Refuse(cluster.RefusedMalformed, "", "from %s", remote)
+}
+
+func TestChannelRequestHasAddress(t *testing.T) {
+	_, err := serve(t).join("web1").Channel(t.Context(), "instance")
+	if err == nil || !strings.Contains(err.Error(), "from 127.") {
+		t.Error(err)
 	}
 }
