@@ -3,6 +3,7 @@ package sockets
 import (
 	"bufio"
 	"iter"
+	"math"
 	"net"
 	"net/netip"
 	"os"
@@ -25,7 +26,9 @@ func rows(dir, state string, tables ...string) iter.Seq[[]string] {
 				continue
 			}
 			defer table.Close()
-			for lines := bufio.NewScanner(table); lines.Scan(); {
+			lines := bufio.NewScanner(table)
+			lines.Buffer(nil, math.MaxInt)
+			for lines.Scan() {
 				// sl local_address rem_address st queues timer retrnsmt uid timeout inode …
 				if field := strings.Fields(lines.Text()); len(field) >= 10 && field[3] == state && !yield(field) {
 					return
