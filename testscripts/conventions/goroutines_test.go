@@ -17,6 +17,8 @@ func bare() map[string]string {
 		"lib/cli/signal.go: catchSignals":                 nothing,
 		"lib/cli/completion.go: Tool.complete":            "recovers by itself",
 		"lib/sys/input/input.go: Wait":                    nothing, // it reads
+		"lib/sys/panics/panics.go: Each":                  "calls Catch, without the package's name",
+		"lib/sys/panics/panics.go: Start":                 "likewise",
 		"lib/sys/wait/wait.go: Calls.Do":                  "its callers catch",
 		"lib/cluster/preflight/preflight.go: Run":         tool,
 		"lib/cluster/preflight/preflight.go: Probe.check": tool,
