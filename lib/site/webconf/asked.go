@@ -209,10 +209,11 @@ func examplesMatching(pattern string) (list []string) {
 	return sample(re)
 }
 
-// sample returns up to about 12 texts that match a parsed regular expression. Within that limit, each
+const maxTexts = 12
+
+// sample returns up to about maxTexts texts that match a parsed regular expression. Within that limit, each
 // alternative appears in one of them. A repetition is taken once.
 func sample(re *syntax.Regexp) []string {
-	const maxTexts = 12
 	switch re.Op {
 	case syntax.OpLiteral:
 		return []string{string(re.Rune)}

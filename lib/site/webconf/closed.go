@@ -59,7 +59,8 @@ func (r *Rule) InForce(vhost string) bool {
 	}
 	shown := func(path string) bool { return !strings.Contains(path, "/.") }
 	examples := examplesMatching(r.Pattern)
-	return r.Pattern != "" && (strings.Contains(vhost, `"`+r.Pattern+`"`) || examples != nil && !slices.ContainsFunc(examples, shown))
+	onlyHidden := examples != nil && len(examples) < maxTexts && !slices.ContainsFunc(examples, shown)
+	return r.Pattern != "" && (strings.Contains(vhost, `"`+r.Pattern+`"`) || onlyHidden)
 }
 
 // closingRules returns the directives in list that deny access or ask for a password, also those within
@@ -85,9 +86,11 @@ func closingRules(dir string, list []directive) (rules []Rule) {
 			hasConditions = true
 			continue
 		case "rewriterule":
-			pattern = lists.Join(alternatives(d.firstArg()), "|", func(one string) string { return rewritePattern(dir, one) })
+			pattern = lists.Join(alternatives(d.firstArg(), dir), "|", func(one string) string { return rewritePattern(dir, one) })
 			if hasConditions || strings.HasPrefix(d.firstArg(), "!") {
 				pattern = ""
+			} else if d.hasFlag("NC", "NOCASE") {
+				pattern = "(?i)" + pattern
 			}
 			hasConditions = false
 		case "php_flag", "php_admin_flag":
@@ -100,7 +103,7 @@ func closingRules(dir string, list []directive) (rules []Rule) {
 			if sectionPattern = lastArg; d.name == "files" && len(d.args) == 1 {
 				sectionPattern = "^" + strings.NewReplacer(`\*`, "[^/]*", `\?`, "[^/]").Replace(regexp.QuoteMeta(lastArg)) + "$"
 			}
-			sectionPattern = lists.Join(alternatives(sectionPattern), "|", func(one string) string {
+			sectionPattern = lists.Join(alternatives(sectionPattern, ""), "|", func(one string) string {
 				return everything + "(.*/)?" + fileNamePattern(one)
 			})
 		case "location", "locationmatch":
@@ -136,14 +139,17 @@ func (d *directive) forbids() bool {
 	case "return", "redirect", "redirectmatch":
 		return slices.Contains([]string{"401", "403", "404", "410", "444", "gone"}, strings.ToLower(d.firstArg()))
 	case "rewriterule":
-		return slices.ContainsFunc(strings.Split(strings.Trim(strings.ToUpper(d.lastArg()), "[]"), ","), func(flag string) bool {
-			flag = strings.TrimSpace(flag)
-			return slices.Contains([]string{"F", "FORBIDDEN", "G", "GONE", "R=403", "R=404", "R=410"}, flag)
-		})
+		return d.hasFlag("F", "FORBIDDEN", "G", "GONE", "R=403", "R=404", "R=410")
 	case "php_flag", "php_admin_flag":
 		return words == "engine off" || words == "engine 0"
 	}
 	return false
+}
+
+// hasFlag reports whether a RewriteRule has one of the flags.
+func (d *directive) hasFlag(flags ...string) bool {
+	given := strings.Split(strings.Trim(strings.ToUpper(d.lastArg()), "[]"), ",")
+	return slices.ContainsFunc(given, func(flag string) bool { return slices.Contains(flags, strings.TrimSpace(flag)) })
 }
 
 // rewritePattern converts the pattern of a RewriteRule in the directory dir to a regular expression of whole
@@ -180,8 +186,10 @@ func fileNamePattern(pattern string) string {
 // regexpToken matches an escape, a character class, or any other character of a regular expression.
 var regexpToken = input.Pattern(`\\.|\[\^?\]?(\\.|[^]])*\]|.`)
 
-// alternatives splits a pattern such as ^a$|^b$, whose anchors have to be converted one by one.
-func alternatives(pattern string) (list []string) {
+// alternatives splits a pattern such as ^a$|^b$, whose anchors have to be converted one by one. A ^ that is
+// not at the start of a part never matches within a path, so the part is then repeated with its anchor in front. Only
+// if the directory dir of a RewriteRule is the document root does (^|/) work as it is.
+func alternatives(pattern, dir string) (list []string) {
 	start, depth, anchored := 0, 0, strings.Contains("|"+pattern, "|^")
 	for _, at := range regexpToken().FindAllStringIndex(pattern, -1) {
 		switch token := pattern[at[0]]; {
@@ -193,7 +201,17 @@ func alternatives(pattern string) (list []string) {
 			list, start = append(list, pattern[start:at[0]]), at[1]
 		}
 	}
-	return append(list, pattern[start:])
+	list = append(list, pattern[start:])
+	for _, part := range list {
+		if dir == "/" {
+			part = strings.ReplaceAll(part, "(^|/)", "/")
+		}
+		plain := regexpToken().ReplaceAllStringFunc(part, func(token string) string { return strings.TrimPrefix(token, "^") })
+		if plain != strings.TrimPrefix(part, "^") {
+			list = append(list, "^"+plain)
+		}
+	}
+	return list
 }
 
 // grouped puts alternatives in parentheses.

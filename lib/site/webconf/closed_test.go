@@ -2,6 +2,7 @@ package webconf
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -70,6 +71,29 @@ func TestExamples(t *testing.T) {
 	} {
 		if got := strings.Join(examplesMatching(pattern), " "); got != want {
 			t.Errorf("%s: %q, want %q", pattern, got, want)
+		}
+	}
+}
+
+// A rule's pattern must close the paths that Apache would deny, and no others.
+func TestPatternsClose(t *testing.T) {
+	files := func(pattern string) string {
+		return "<FilesMatch \"" + pattern + "\">\nRequire all denied\n</FilesMatch>"
+	}
+	for _, c := range []struct{ rule, closed, open string }{
+		{files(`(^a\.txt$|^b\.txt$)`), "/x/b.txt", "/ab.txt"},
+		{files(`(?i)^a\.txt$`), "/A.txt", "/ba.txt"},
+		{files(`(?i)^a$|^b$`), "/B", "/ab"},
+		{files(`^(\.aa|\.bb|\.cc|\.dd|\.ee|\.ff|\.gg|\.hh|\.ii|\.jj|\.kk|\.ll|dump)$`), "/dump", "/dumps"},
+		{`RewriteRule (^a|^b) - [F]`, "/b", "/x/b"},
+		{`RewriteRule (^|/)vendor/ - [F]`, "/vendor/x", "/myvendor/x"},
+		{`RewriteRule ^secret - [F,NC]`, "/Secret.txt", "/x/secret"},
+	} {
+		for _, dir := range []string{"", "/sub"} {
+			r := Rules(map[string]string{"." + dir + "/.htaccess": c.rule})[0]
+			if re := regexp.MustCompile(r.Pattern); !re.MatchString(dir+c.closed) || re.MatchString(dir+c.open) || r.InForce("") {
+				t.Errorf("%q in %q: %s, in force: %t", c.rule, dir, r.Pattern, r.InForce(""))
+			}
 		}
 	}
 }
