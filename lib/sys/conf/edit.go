@@ -58,7 +58,7 @@ func Values(c Config) map[string]any {
 // bracketedList matches a pair of brackets around a whole list. Other brackets belong to patterns such as [Cc]ache.
 var bracketedList = input.Pattern(`^\s*\[((?:[^][]|\[[^][]*\])*)\]\s*$`)
 
-// value converts a text, as it is typed on a command line, to the key's type. The items of a list are separated by
+// value converts a text, as it is typed on a command line, to the key's type. A list is in TOML, or separated by
 // commas or spaces. A text that does not fit the type is returned unchanged, for set to refuse.
 func (k Key) value(text string) any {
 	switch k.Type {
@@ -71,6 +71,10 @@ func (k Key) value(text string) any {
 			return n
 		}
 	case "list":
+		var quoted struct{ V []string }
+		if text != "" && toml.Unmarshal([]byte("v = "+text), &quoted) == nil && len(quoted.V) > 0 {
+			return lists.Map(quoted.V, func(item string) any { return item })
+		}
 		list := []any{}
 		if m := bracketedList().FindStringSubmatch(text); m != nil {
 			text = m[1]

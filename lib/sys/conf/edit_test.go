@@ -17,6 +17,7 @@ func TestEdit(t *testing.T) {
 		{"newline in the value", "[alert]\n", "alert.command", "a\n[acme]", "[alert]\ncommand = \"a\\n[acme]\"\n"},
 		{"patterns", "[backup]\n", "backup.exclude", "[Tt]mp,cache[0-9]", "[backup]\nexclude = [\"[Tt]mp\", \"cache[0-9]\"]\n"},
 		{"patterns in a TOML list", "[backup]\n", "backup.exclude", `["a[0-9]", "b"]`, "[backup]\nexclude = [\"a[0-9]\", \"b\"]\n"},
+		{"quoted items", "[backup]\n", "backup.exclude", `["My Cache", 'b']`, "[backup]\nexclude = [\"My Cache\", \"b\"]\n"},
 		{"dotted", "queue . \"lint\" = true\n", "queue.lint", "false", "queue . \"lint\" = false\n"},
 		{"beside a dotted key", "queue.lint = true\n[log]\n", "queue.timeout", "2h", "queue.lint = true\nqueue.timeout = \"2h\"\n[log]\n"},
 		{"from Windows", "\ufeff[backup] # nightly\r\nkeep = 3\r\n", "backup.keep", "4", "[backup] # nightly\nkeep = 4\n"},
