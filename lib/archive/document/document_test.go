@@ -69,3 +69,16 @@ func TestMistakes(t *testing.T) {
 		}
 	}
 }
+
+// Some flag emoji have invisible characters above U+FFFF, which a tool does not print as they are.
+func TestInvisibleCharactersSurvive(t *testing.T) {
+	const tag = "\U000e0067"
+	want := present()
+	want.Crontab = "@daily echo " + tag + "\n"
+	for _, asJSON := range []bool{false, true} {
+		text := string(Format([]*archive.Account{want}, false, asJSON))
+		if got, err := read(text); err != nil || got.Crontab != want.Crontab || strings.Contains(text, tag) {
+			t.Errorf("%v:\n%s", err, text)
+		}
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+	"unicode/utf16"
 
 	"iwx/lib/archive"
 	"iwx/lib/inventory"
@@ -88,9 +89,9 @@ func inline(value any, asJSON bool) string {
 	switch value := value.(type) {
 	case string:
 		if !asJSON && strings.Contains(value, "\n") {
-			return `"""` + "\n" + lists.Join(strings.Split(value, "\n"), "\n", escape) + `"""`
+			return `"""` + "\n" + lists.Join(strings.Split(value, "\n"), "\n", func(line string) string { return escape(line, false) }) + `"""`
 		}
-		return `"` + escape(value) + `"`
+		return `"` + escape(value, asJSON) + `"`
 	case []string:
 		return "[" + lists.Join(value, ", ", func(text string) string { return inline(text, asJSON) }) + "]"
 	case []entries:
@@ -108,16 +109,20 @@ func inline(value any, asJSON bool) string {
 	return fmt.Sprint(value)
 }
 
-// escape uses only the escapes that both formats have. It covers all that a terminal might act on.
-func escape(text string) string {
+// escape covers all that a terminal might act on.
+func escape(text string, asJSON bool) string {
 	var b strings.Builder
 	for _, r := range text {
 		if i := strings.IndexRune("\"\\\n\t", r); i >= 0 {
 			b.WriteString(`\` + `"\nt`[i:i+1])
-		} else if !unicode.IsPrint(r) && r <= 0xffff {
-			fmt.Fprintf(&b, `\u%04x`, r)
-		} else {
+		} else if unicode.IsPrint(r) {
 			b.WriteRune(r)
+		} else if r <= 0xffff {
+			fmt.Fprintf(&b, `\u%04x`, r)
+		} else if high, low := utf16.EncodeRune(r); asJSON {
+			fmt.Fprintf(&b, `\u%04x\u%04x`, high, low)
+		} else {
+			fmt.Fprintf(&b, `\U%08x`, r)
 		}
 	}
 	return b.String()
