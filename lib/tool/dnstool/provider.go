@@ -90,7 +90,7 @@ func (v *providerSetVerb) Run(c *cli.Context, server *local.Server) (err error) 
 	}
 	for _, zone := range v.Zones {
 		own, before := *p, providers[zone]
-		own.Wait = cmp.Or(v.Propagation, before.Wait, former.Wait, defaultWait)
+		own.Wait = cmp.Or(v.Propagation, before.Wait, defaultWait)
 		if keep && (before.Name == p.Name || before.Name != certorder.Cloudflare) { // No program gets Cloudflare's token.
 			own.Environment = before.Environment
 		}
