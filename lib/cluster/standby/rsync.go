@@ -157,7 +157,7 @@ func (m *Mirror) runRsync(ctx context.Context, t *transfer, options []string) er
 		} else if code := cmd.ProcessState.ExitCode(); (code == socketError || code == streamError) && took() > deletedCheck {
 			err = errCutOff
 		}
-		return fmt.Errorf("rsync: %w: %s", err, &verdict.last)
+		return fmt.Errorf("rsync: %w: %s", err, lastWords(verdict.last))
 	}
 	return nil
 }
@@ -170,7 +170,7 @@ var (
 // complaints sorts the lines that rsync prints.
 type complaints struct {
 	*transfer
-	last                 lastOutput
+	last                 command.Tail
 	skipped, other, full bool
 }
 
@@ -273,7 +273,7 @@ func Serve(ctx context.Context, dir, share string, full bool, priority Priority,
 	}
 	defer other.Close()
 	cmd := command.New(ctx, "rsync", "--server", "--daemon", "--config="+file, ".")
-	output := &lastOutput{}
+	output := &command.Tail{}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = other, other, output, files
 	if err := start(cmd, priority); err != nil {
 		own.Close()
@@ -291,7 +291,7 @@ func Serve(ctx context.Context, dir, share string, full bool, priority Priority,
 	go func() {
 		defer ended()
 		if err := panics.Catch(cmd.Wait); err != nil && ctx.Err() == nil && cmd.ProcessState.ExitCode() != vanished {
-			log.Warn("rsync for the standby failed", "share", share, "error", err, "output", output.String())
+			log.Warn("rsync for the standby failed", "share", share, "error", err, "output", lastWords(*output))
 		}
 	}()
 	return own, nil
@@ -310,21 +310,8 @@ func Pair() (own, other *os.File, err error) {
 	return os.NewFile(uintptr(fds[0]), "connection"), os.NewFile(uintptr(fds[1]), "rsync connection"), nil
 }
 
-// lastOutput keeps the last lastOutputSize bytes that a program writes, for an error message.
-type lastOutput struct{ text []byte }
-
-const lastOutputSize = 500
-
-// Write implements io.Writer.
-func (t *lastOutput) Write(p []byte) (int, error) {
-	t.text = append(t.text, p...)
-	if extra := len(t.text) - lastOutputSize; extra > 0 {
-		t.text = t.text[extra:]
-	}
-	return len(p), nil
-}
-
-// String returns the text in one line.
-func (t *lastOutput) String() string {
-	return strings.Join(strings.Fields(strings.ToValidUTF8(string(t.text), "")), " ")
+// lastWords returns the end of a program's output in one line, for an error message.
+func lastWords(output command.Tail) string {
+	const size = 500
+	return strings.Join(strings.Fields(strings.ToValidUTF8(string(output[max(0, len(output)-size):]), "")), " ")
 }

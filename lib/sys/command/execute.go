@@ -86,7 +86,7 @@ func Execute(cmd *exec.Cmd) error {
 // Capture is like cmd.Output, with the guarantees of Start.
 func Capture(cmd *exec.Cmd) ([]byte, error) {
 	var stdout bytes.Buffer
-	var stderr tail
+	var stderr Tail
 	cmd.Stdout, cmd.Stderr = &stdout, cmp.Or[io.Writer](cmd.Stderr, &stderr)
 	err := Execute(cmd)
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
@@ -95,10 +95,11 @@ func Capture(cmd *exec.Cmd) ([]byte, error) {
 	return stdout.Bytes(), err
 }
 
-// tail keeps the last maxStderr bytes that are written to it.
-type tail []byte
+// Tail keeps the last maxStderr bytes that are written to it.
+type Tail []byte
 
-func (t *tail) Write(p []byte) (int, error) {
+// Write implements io.Writer.
+func (t *Tail) Write(p []byte) (int, error) {
 	*t = append(*t, p...)
 	*t = (*t)[max(0, len(*t)-maxStderr):]
 	return len(p), nil
