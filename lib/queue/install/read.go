@@ -15,7 +15,6 @@ import (
 
 	"iwx/lib/queue"
 	"iwx/lib/queue/lint"
-	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
@@ -72,7 +71,7 @@ func (r *Reader) Read(ctx context.Context, names []string) error {
 				return err
 			}
 		}
-		if atomicfile.IsMissing(path) && r.Delete {
+		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) && r.Delete {
 			r.Items = append(r.Items, queue.Item{Kind: queue.ItemGone, Path: inside})
 			continue
 		} else if errors.Is(err, fs.ErrNotExist) {
