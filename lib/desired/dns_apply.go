@@ -175,7 +175,7 @@ func (a *primaryApplier) Check(ctx context.Context, item converge.Item) (change 
 	if err != nil || want == nil {
 		return "", err
 	}
-	plan, err := b.Plan(want)
+	plan, err := b.Plan(ctx, want)
 	if err != nil {
 		return "", err
 	}
@@ -255,7 +255,7 @@ func (a *primaryApplier) plan(ctx context.Context, item converge.Item) (*bind.Pl
 	if err != nil || want == nil {
 		return nil, err
 	}
-	return b.Plan(want)
+	return b.Plan(ctx, want)
 }
 
 // secondaryApplier is the applier of KindDNS on a node.

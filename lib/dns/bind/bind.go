@@ -149,7 +149,7 @@ const zoneSuffix = ".zone"
 // that are refused as invalid: these keep their former text, or are left out if they are new. On an error
 // the configuration stays as it was, unless only notifying named has failed; the next call does that again.
 func (s *Server) Serve(ctx context.Context, want *Primary) (Refused, error) {
-	plan, err := s.Plan(want)
+	plan, err := s.Plan(ctx, want)
 	if err != nil {
 		return want.Refused, err
 	}
@@ -164,8 +164,8 @@ type Plan struct {
 }
 
 // Plan returns what Serve would change.
-func (s *Server) Plan(want *Primary) (*Plan, error) {
-	changes, err := s.planPrimary(want)
+func (s *Server) Plan(ctx context.Context, want *Primary) (*Plan, error) {
+	changes, err := s.planPrimary(ctx, want)
 	return &Plan{s, want, changes}, err
 }
 

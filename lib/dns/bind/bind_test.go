@@ -367,7 +367,7 @@ func TestFaults(t *testing.T) {
 		t.Errorf("named that does not listen: %v", err)
 	}
 	c.manager.Command = Command
-	if plan, err := c.manager.Plan(&c.primary); err != nil || plan.String() != "notify BIND of the changes" {
+	if plan, err := c.manager.Plan(t.Context(), &c.primary); err != nil || plan.String() != "notify BIND of the changes" {
 		t.Errorf("left to do: %q, %v", plan, err)
 	}
 	c.serve(t, c.primary.Zones...)
@@ -375,7 +375,7 @@ func TestFaults(t *testing.T) {
 	if now, err := os.Stat(c.manager.zoneFile("b.example")); err != nil || !os.SameFile(written, now) {
 		t.Errorf("the zone was written again: %v", err)
 	}
-	if plan, err := c.manager.Plan(&c.primary); err != nil || plan.String() != "" {
+	if plan, err := c.manager.Plan(t.Context(), &c.primary); err != nil || plan.String() != "" {
 		t.Errorf("left to do: %q, %v", plan, err)
 	}
 	if err := c.manager.Leave(t.Context()); err != nil {

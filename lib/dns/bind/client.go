@@ -140,18 +140,18 @@ func (c *dnsConn) transfer(zone string) (list []dns.RR, err error) {
 // CheckAnswering fails if named does not serve the catalog at this server's own address, where other servers
 // query it.
 func (s *Server) CheckAnswering(ctx context.Context, key Key) error {
-	return s.unanswered(s.queryCatalog(ctx, key))
+	_, err := s.ownSerial(ctx, Catalog, key)
+	return s.unanswered(err)
 }
 
-// queryCatalog fails if named does not serve the catalog.
-func (s *Server) queryCatalog(ctx context.Context, key Key) error {
+// ownSerial returns the serial of a zone on this server. It fails if named does not serve the zone.
+func (s *Server) ownSerial(ctx context.Context, zone string, key Key) (uint32, error) {
 	c, err := s.dial(ctx, s.Address, key)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer c.Close()
-	_, err = c.serial(ctx, Catalog)
-	return err
+	return c.serial(ctx, zone)
 }
 
 func (s *Server) unanswered(err error) error {
@@ -166,7 +166,7 @@ func (s *Server) unanswered(err error) error {
 // runs out, it queries the manager to report which side is at fault.
 func (s *Server) AwaitCatalog(ctx context.Context, want *Secondary) error {
 	err := retryUntil(ctx, s.catalogWait, func() error {
-		err := s.queryCatalog(ctx, want.Key)
+		_, err := s.ownSerial(ctx, Catalog, want.Key)
 		if isUnserved(err) {
 			_, failed := s.ask(ctx, "refresh", Catalog)
 			return errors.Join(err, failed)

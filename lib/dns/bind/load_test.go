@@ -3,9 +3,11 @@ package bind
 import (
 	"context"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"iwx/lib/sys/atomicfile"
 )
@@ -92,5 +94,29 @@ func TestInterruptedReconfig(t *testing.T) {
 		c.manager.Command = Command
 		c.serve(t, a, b)
 		c.manager.comes("www.b.example", "192.0.2.80", atOnce())
+	}
+}
+
+// TestLostFile checks that a zone whose file was deleted is reloaded with a later serial, even if the clock stands still.
+func TestLostFile(t *testing.T) {
+	if !alone(t) {
+		return
+	}
+	c := &cluster{manager: newNamed(t, 1, ""), primary: Primary{Key: Key{KeyName, newKey()}}}
+	now := time.Now()
+	c.manager.Now = func() time.Time { return now }
+	for i, address := range []string{"192.0.2.80", "192.0.2.81", "192.0.2.82"} {
+		c.serve(t, zoneOf("a.example", address))
+		if got := c.manager.lookup("www.a.example"); got != address {
+			t.Errorf("named answers %q instead of %s", got, address)
+		}
+		file := c.manager.zoneFile("a.example")
+		text, err := atomicfile.ReadText(file)
+		if got, want := serialOf("a.example", text), uint32(now.Unix())+uint32(i); got != want {
+			t.Fatalf("the serial is %d instead of %d: %v", got, want, err)
+		}
+		if err := os.Remove(file); err != nil {
+			t.Fatal(err)
+		}
 	}
 }

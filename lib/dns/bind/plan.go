@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 
 	"iwx/lib/site"
@@ -156,7 +158,7 @@ func (s *Server) configure(p *fileChanges, conf string, render func(options) str
 // planPrimary returns the changes of files that make the manager's BIND serve primary: configuration, zone
 // files and catalog. It leaves out a zone for which the administrator has a statement, since BIND accepts no
 // second one. A refused zone keeps its file, or is left out if it has none.
-func (s *Server) planPrimary(primary *Primary) (*fileChanges, error) {
+func (s *Server) planPrimary(ctx context.Context, primary *Primary) (*fileChanges, error) {
 	p := &fileChanges{pending: atomicfile.Exists(s.pendingFile())}
 	list, err := s.statements()
 	if err != nil {
@@ -182,12 +184,16 @@ func (s *Server) planPrimary(primary *Primary) (*fileChanges, error) {
 	}); err != nil {
 		return nil, err
 	}
+	configured := sync.OnceValue(s.configuredFiles)
 	for _, z := range append(want.Zones, want.catalog()) {
 		if refused(z) || z.Text == nil {
 			continue
 		}
 		path := s.zoneFile(z.Name)
 		old, err := atomicfile.ReadText(path)
+		if err == nil && old == "" && configured()[path] { // The file is lost, but named may still serve the zone.
+			old, err = s.servedSOA(ctx, z.Name)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -214,6 +220,27 @@ func (s *Server) planPrimary(primary *Primary) (*fileChanges, error) {
 	}
 	s.planRemoval(p, want.Zones)
 	return p, nil
+}
+
+// configuredFiles returns the paths of the zone files that our present configuration names.
+func (s *Server) configuredFiles() map[string]bool {
+	conf, _ := atomicfile.ReadText(s.ours()) // An error is reported when the configuration is planned.
+	files := map[string]bool{}
+	for _, rest := range strings.Split(conf, `file "`)[1:] {
+		path, _, _ := strings.Cut(rest, `"`)
+		files[path] = true
+	}
+	return files
+}
+
+// servedSOA returns a stand-in for a lost zone file: an SOA record with the serial that named serves, which the next one
+// must exceed. It returns "" if named is not running or does not serve the zone.
+func (s *Server) servedSOA(ctx context.Context, zone string) (string, error) {
+	serial, err := s.ownSerial(ctx, zone, Key{})
+	if failure, is := errors.AsType[*net.OpError](err); is && failure.Op == "dial" || isUnserved(err) {
+		return "", nil
+	}
+	return fmt.Sprintf("@ 0 SOA . . %d 0 0 0 0\n", serial), s.unanswered(err)
 }
 
 // planRemoval plans to remove all zone files except the catalog's and those of the zones in kept.
