@@ -59,7 +59,7 @@ func (s *Server) CheckOutside(ctx context.Context, addr netip.Addr) error {
 	changed := map[string]time.Time{}
 	for _, file := range files {
 		if info, err := os.Stat(file); err == nil && file != s.zoneFile(Catalog) && wait.Since(info.ModTime(), s.Now()) > transferTime {
-			changed[strings.TrimSuffix(info.Name(), zoneSuffix)] = info.ModTime()
+			changed[strings.ReplaceAll(strings.TrimSuffix(info.Name(), zoneSuffix), "%", "/")] = info.ModTime()
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, askLimit)
