@@ -18,7 +18,9 @@ func (z *Zone) Add(cluster *Defaults, key Key, data string, ttl *uint32) (change
 		return false, err
 	}
 	before, own := z.compose(cluster, generated), z.own(generated, key)
-	has := slices.Contains(append(z.inherited(own, generated), own.Data...), data)
+	namesHost := slices.Contains([]string{"CNAME", "DNAME", "MX", "NS", "PTR", "SRV"}, key.Type)
+	same := func(d string) bool { return d == data || namesHost && strings.EqualFold(d, data) }
+	has := slices.ContainsFunc(append(z.inherited(own, generated), own.Data...), same)
 	if has && (ttl == nil || *ttl == own.TTL) {
 		return false, nil
 	}

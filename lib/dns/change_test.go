@@ -123,3 +123,20 @@ func TestImported(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+// TestAddInAnotherCase checks that case makes no difference in host names, but does in text and in base64.
+func TestAddInAnotherCase(t *testing.T) {
+	for record, differs := range map[string]bool{
+		"@ MX 5 mx.example.net": false, "@ MX 10 mail": false, "a CNAME example.net": false, "a DNAME example.net": false,
+		"a NS ns.example.net": false, "_sip._tcp SRV 0 5 5060 sip.example.net": false, "a PTR example.net": false,
+		"a TXT abcd": true, "a OPENPGPKEY abcd": true,
+	} {
+		z := &dns.Zone{Name: "example.org"}
+		if _, err := do(z, "add "+record); err != nil {
+			t.Fatal(err)
+		}
+		if changed, err := do(z, "add "+strings.ToUpper(record)); err != nil || changed != differs {
+			t.Errorf("%s in upper case: changed is %t, %v", record, changed, err)
+		}
+	}
+}
