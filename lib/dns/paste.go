@@ -36,6 +36,8 @@ func ParseRecords(zone, text string) (list []Record, err error) {
 				return bad(err)
 			}
 			words = words[1:]
+		} else if name == "" {
+			return bad(fault.Errorf("it is indented, but there is no previous record to take the name from"))
 		}
 		ttl, words, err := (&zoneReader{}).readTTLAndClass(words)
 		if err != nil {
