@@ -89,6 +89,11 @@ func (s *Store) ZoneMailWhere(ctx context.Context, want func(name string) bool) 
 	})
 }
 
+// SetMailCopied sets ZoneMail.Copied for some mail domains. Repeating it changes nothing.
+func (s *Store) SetMailCopied(ctx context.Context, domains []string, copied bool) error {
+	return s.set(ctx, `UPDATE mail_domain SET derived = ? WHERE name IN (SELECT value FROM json_each(?))`, !copied, jsonText{domains})
+}
+
 // DeleteZone deletes a zone that the administrator has changed or made. Repeating it changes
 // nothing.
 func (s *Store) DeleteZone(ctx context.Context, name string) error {

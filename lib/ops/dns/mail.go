@@ -2,6 +2,7 @@ package dns
 
 import (
 	"context"
+	"errors"
 	"reflect"
 	"slices"
 	"strings"
@@ -111,16 +112,22 @@ func (z *Zones) PointMail(zone *dns.Zone) (removed []string, err error) {
 	return lists.Filter(before, func(line string) bool { return !after[line] }), nil
 }
 
-// GenerateMail switches the Copied domains with mailboxes in a zone to generated records. The caller saves the zone.
+// GenerateMail switches the Copied domains with mailboxes in a zone to generated records, and saves the zone.
+// On an error, nothing changes.
 func (z *Zones) GenerateMail(ctx context.Context, zone *dns.Zone) error {
+	var domains []string
 	for i, d := range zone.Mail {
 		if d.Copied && !d.SendOnly {
-			if err := z.Store.AddMailDomain(ctx, d.Name, ""); err != nil {
-				return err
-			}
+			domains = append(domains, d.Name)
 			zone.FollowMail(z.Defaults, d)
 			zone.Mail[i].Copied = false
 		}
+	}
+	if err := z.Store.SetMailCopied(ctx, domains, false); err != nil {
+		return err
+	}
+	if err := Save(ctx, z, zone, nil); err != nil {
+		return errors.Join(err, z.Store.SetMailCopied(context.WithoutCancel(ctx), domains, true))
 	}
 	return nil
 }

@@ -38,12 +38,14 @@ func (v *pointVerb) Run(c *cli.Context, server *local.Server) error {
 	} else {
 		removed, err = z.PointSites(zone, v.Names)
 	}
-	if err == nil && removed != nil && !v.DryRun && v.Mail {
+	done := "replaced"
+	switch {
+	case err != nil || removed == nil || v.DryRun:
+		done = "would replace"
+	case v.Mail:
 		err = z.GenerateMail(c, zone)
-	}
-	done := "would replace"
-	if err == nil && removed != nil && !v.DryRun {
-		done, err = "replaced", dnsops.Save(c, z, zone, nil)
+	default:
+		err = dnsops.Save(c, z, zone, nil)
 	}
 	if err != nil {
 		return err
