@@ -96,11 +96,11 @@ func (z *Zones) Report(zone *dns.Zone, before []dns.Set, told ...string) (remove
 	return removed
 }
 
-// Warn prints the findings that concern the mail or the name servers of a domain.
-func Warn(ctx context.Context, server *local.Server, domain string) error {
-	found, err := Review(ctx, server, domain)
+// Warn prints the findings that concern the mail or the name servers of some domains.
+func Warn(ctx context.Context, server *local.Server, domains ...string) error {
+	found, err := Review(ctx, server, domains...)
 	for _, f := range found {
-		if f.Domain == domain && f.Kind != dns.Pinned {
+		if slices.Contains(domains, f.Domain) && f.Kind != dns.Pinned {
 			server.Warnf("%s", f.Detail)
 			server.Hint(f.Hint)
 		}

@@ -159,7 +159,7 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 	if addedSPF && slices.ContainsFunc(removed, func(line string) bool { return strings.Contains(line, ` TXT "v=spf1`) }) {
 		c.Warnf("a name can have only one SPF record, so yours replaces the generated one")
 	}
-	return warnOfMistakes(c, z, zone, before, changed[0])
+	return warnOfMistakes(c, z, zone, before, changed...)
 }
 
 type deleteVerb struct {
@@ -239,14 +239,17 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 
 // warnOfMistakes warns of records that are valid, but probably a mistake. before has the zone's sets before
 // the change, so that only new mistakes are reported.
-func warnOfMistakes(c *cli.Context, z *dnsops.Zones, zone *dns.Zone, before []dns.Set, changed dns.Record) error {
+func warnOfMistakes(c *cli.Context, z *dnsops.Zones, zone *dns.Zone, before []dns.Set, changed ...dns.Record) error {
 	warnings, err := zone.Warnings(z.Defaults, before)
 	z.WarnAll(warnings)
 	if len(warnings) > 0 {
 		c.Notef("hint: iwx-dns list %s", zone.Name)
 	}
-	if err == nil && (changed.Type == "MX" || changed.Type == "NS" || changed.Type == "CNAME" && zone.Mail != nil || dns.IsSPF(changed.Data)) {
-		err = dnsops.Warn(c, z.Server, zone.Absolute(changed.Name))
+	changed = lists.Filter(changed, func(r dns.Record) bool {
+		return r.Type == "MX" || r.Type == "NS" || r.Type == "CNAME" && zone.Mail != nil || dns.IsSPF(r.Data)
+	})
+	if err == nil && len(changed) > 0 {
+		err = dnsops.Warn(c, z.Server, lists.Map(changed, func(r dns.Record) string { return zone.Absolute(r.Name) })...)
 	}
 	return err
 }
