@@ -93,6 +93,9 @@ func (v *providerSetVerb) Run(c *cli.Context, server *local.Server) (err error) 
 		own.Wait = cmp.Or(v.Propagation, before.Wait, defaultWait)
 		if keep && (before.Name == p.Name || before.Name != certorder.Cloudflare) { // No program gets Cloudflare's token.
 			own.Environment = before.Environment
+			if before.Name != p.Name && len(own.Environment) > 0 {
+				c.Warnf("zone %s: %s gets the credentials of %s; to replace them, use --credentials", zone, p.Name, before.Name)
+			}
 		}
 		providers[zone] = own
 	}
