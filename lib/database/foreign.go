@@ -23,7 +23,7 @@ type Foreign struct {
 	Replace   bool     // empty the database first
 	Collation string   // of the emptied database; "" for the default
 
-	// Warnf, if not nil, is told of the broken views and triggers that are left out.
+	// Warnf, if not nil, is told of the broken views and triggers that are left out, and of an account left unlocked.
 	Warnf func(format string, args ...any)
 
 	own       bool // see script.own
@@ -119,7 +119,11 @@ func (s *Server) loadForeign(ctx context.Context, of *site.Database, dump Foreig
 		var create []string
 		owner, create = s.loader(of.Name, of.Name, of.Site.UID)
 		prepare = append(prepare, create...)
-		defer func() { _ = s.exec(context.WithoutCancel(ctx), owner.retire(true)...) }() // Nobody knows its password.
+		defer func() { // Nobody knows its password, so a failure is no reason to undo the load.
+			if err := s.exec(context.WithoutCancel(ctx), owner.retire(true)...); err != nil && dump.Warnf != nil {
+				dump.Warnf("database %s: cannot lock the temporary account %s: %v", of.Name, owner.user, err)
+			}
+		}()
 	}
 	if err := s.exec(ctx, prepare...); err != nil {
 		return err

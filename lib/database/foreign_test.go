@@ -57,6 +57,24 @@ func TestLoad(t *testing.T) {
 			f.fails(err, "failed to load")
 			f.expect("SELECT DISTINCT priv LIKE '%account_locked__true%' FROM mysql.global_priv WHERE user LIKE '"+loaderPrefix(of.Name)+"%'", "1")
 		},
+		"a loader that cannot be locked": func(f fixture) {
+			of := f.site("unlocked", "SET PASSWORD = PASSWORD('Another-one-1')")
+			loader, _ := f.loader(of.Name, of.Name, nobody)
+			file, err := os.Open(f.file(table + "CREATE VIEW stale AS SELECT * FROM gone;\n"))
+			f.check(err)
+			defer file.Close()
+			last := ""
+			warnf := func(format string, args ...any) { // The warning about the view comes just before the lock.
+				last = fmt.Sprintf(format, args...)
+				f.check(f.exec(f.Context(), loader.retire(false)...))
+			}
+			_, err = f.Load(f.Context(), of, Foreign{File: file, Warnf: warnf}, *f.clock)
+			f.check(err)
+			if !strings.Contains(last, "cannot lock the temporary account "+loader.user) {
+				f.Errorf("the last warning is %q", last)
+			}
+			f.expect("SHOW TABLES FROM unlocked", "t")
+		},
 		"rows of other tools": loads(table+"insert  into t values ('utf8mb4_0900_bin');\nINSERT INTO t VALUES -- it's a comment\n\t('utf8mb4_0900_bin');\nUSE old;\n",
 			"SELECT x FROM t", "utf8mb4_0900_bin|utf8mb4_0900_bin"),
 		"line breaks in a value": loads(table+"INSERT INTO t VALUES ('it\\'s;\nUse butter;\nStir.');\nUSE old;\n", "SELECT x FROM t", `it's;\nUse butter;\nStir.`),
