@@ -36,6 +36,11 @@ func (r *Recovery) Files(s *site.Site, given, to string) error {
 	if err != nil {
 		return err
 	}
+	return r.restoreCopy(s, found, dir, what, to, func(staged) error { return nil })
+}
+
+// restoreCopy is Files for a copy of the path what in dir. check may refuse the files before they enter the site.
+func (r *Recovery) restoreCopy(s *site.Site, found snapshot.Copy, dir, what, to string, check func(staged) error) (err error) {
 	if to != "" && !host.Within(r.absolute(s, to), r.onDisk(s.Dir)) {
 		return r.restoreOutside(s, found, r.absolute(s, to))
 	}
@@ -60,6 +65,9 @@ func (r *Recovery) Files(s *site.Site, given, to string) error {
 		return r.printPlan(found, at)
 	}
 	return r.restoreFor(s, func(stage staged) error {
+		if err := check(stage); err != nil {
+			return err
+		}
 		switch err := r.putBack(stage.path(dir, moved), s, place); {
 		case errors.Is(err, fs.ErrExist):
 			return taken

@@ -183,7 +183,7 @@ func (r *Recovery) restoreLinked(s *site.Site, what, to string, replace bool, co
 }
 
 // restoreBehind restores a path below the target of a link. The files that it replaces, or a copy that replaces none,
-// go to a new directory beside the target.
+// go to a new directory beside the target, unless to names another place.
 func (r *Recovery) restoreBehind(s *site.Site, target, rest, to string, replace bool) error {
 	if err := r.open(); err != nil {
 		return err
@@ -197,8 +197,14 @@ func (r *Recovery) restoreBehind(s *site.Site, target, rest, to string, replace 
 		return errors.Join(err, r.notFound(from))
 	}
 	found := copies[from]
-	if path.IsAbs(to) {
-		return r.restoreOutside(s, found, path.Clean(to))
+	checkOwner := func(stage staged) error {
+		if info, err := os.Lstat(stage.path(target)); err != nil || ownerOf(info) != s.UID && ownerOf(info) != 0 {
+			return errors.Join(err, fault.New(fault.Failed, "%s did not belong to user %s", target, s.User))
+		}
+		return nil
+	}
+	if to != "" {
+		return r.restoreCopy(s, found, target, rest, to, checkOwner)
 	}
 	if err := onlyRoot(r.onDisk(path.Dir(target))); err != nil {
 		return fault.Hint(err, "restore a copy instead: --to /root/%s", s.Domain)
@@ -211,10 +217,10 @@ func (r *Recovery) restoreBehind(s *site.Site, target, rest, to string, replace 
 	around.Dir = path.Dir(target)
 	name := path.Join(path.Base(target), rest)
 	return r.restore(r.onDisk(around.Dir), func(stage staged) error {
-		if info, err := os.Lstat(stage.path(target)); err != nil || ownerOf(info) != s.UID && ownerOf(info) != 0 {
-			return errors.Join(err, fault.New(fault.Failed, "%s did not belong to user %s", target, s.User))
+		if err := checkOwner(stage); err != nil {
+			return err
 		}
-		if !r.exists(from) && to == "" {
+		if !r.exists(from) {
 			return r.noteRestored(r.onDisk(from), found, r.putBack(stage.path(from), &around, name))
 		}
 		if replace && stage.damaged != nil {
