@@ -58,6 +58,9 @@ func Values(c Config) map[string]any {
 // bracketedList matches a pair of brackets around a whole list. Other brackets belong to patterns such as [Cc]ache.
 var bracketedList = input.Pattern(`^\s*\[((?:[^][]|\[[^][]*\])*)\]\s*$`)
 
+// characterRanges matches a pattern such as [0-9] or [^a-zA-Z], which only looks like a list.
+var characterRanges = input.Pattern(`^\s*\[\^?(\w-\w)+\]\s*$`)
+
 // value converts a text, as it is typed on a command line, to the key's type. A list is in TOML, or separated by
 // commas or spaces. A text that does not fit the type is returned unchanged, for set to refuse.
 func (k Key) value(text string) any {
@@ -76,7 +79,7 @@ func (k Key) value(text string) any {
 			return lists.Map(quoted.V, func(item string) any { return item })
 		}
 		list := []any{}
-		if m := bracketedList().FindStringSubmatch(text); m != nil {
+		if m := bracketedList().FindStringSubmatch(text); m != nil && !characterRanges().MatchString(text) {
 			text = m[1]
 		}
 		for _, item := range strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(", \t\n\"", r) }) {

@@ -17,6 +17,8 @@ func TestEdit(t *testing.T) {
 		{"newline in the value", "[alert]\n", "alert.command", "a\n[acme]", "[alert]\ncommand = \"a\\n[acme]\"\n"},
 		{"patterns", "[backup]\n", "backup.exclude", "[Tt]mp,cache[0-9]", "[backup]\nexclude = [\"[Tt]mp\", \"cache[0-9]\"]\n"},
 		{"patterns in a TOML list", "[backup]\n", "backup.exclude", `["a[0-9]", "b"]`, "[backup]\nexclude = [\"a[0-9]\", \"b\"]\n"},
+		{"character range", "[backup]\n", "backup.exclude", "[0-9]", "[backup]\nexclude = [\"[0-9]\"]\n"},
+		{"list whose quotes the shell has removed", "[backup]\n", "backup.exclude", "[wp-cache]", "[backup]\nexclude = [\"wp-cache\"]\n"},
 		{"quoted items", "[backup]\n", "backup.exclude", `["My Cache", 'b']`, "[backup]\nexclude = [\"My Cache\", \"b\"]\n"},
 		{"dotted", "queue . \"lint\" = true\n", "queue.lint", "false", "queue . \"lint\" = false\n"},
 		{"beside a dotted key", "queue.lint = true\n[log]\n", "queue.timeout", "2h", "queue.lint = true\nqueue.timeout = \"2h\"\n[log]\n"},
