@@ -12,6 +12,7 @@ import (
 	"iwx/lib/site/realip"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // loadVisitors adds the bans and the limit on logins to a cluster.
@@ -62,10 +63,7 @@ func (c *Cluster) visitorItems() (profile items) {
 	if len(c.Bans) == 0 && !c.LimitsLogins {
 		return profile
 	}
-	var protected []netip.Prefix
-	for _, p := range c.Protected() {
-		protected = append(protected, p.Masked())
-	}
+	protected := lists.Map(c.Protected(), Protected.Masked)
 	protected = outermost(slices.SortedFunc(slices.Values(protected), netip.Prefix.Compare))
 	if c.LimitsLogins {
 		profile.add(realip.Item(realip.Trusted, realip.Spec{Balancers: protected}))

@@ -192,18 +192,13 @@ func (z *Zone) Warnings(cluster *Defaults, before []Set) (list []string, err err
 	if err != nil {
 		return nil, err
 	}
-	for _, p := range newProblems(z.Name, before, after) {
-		list = append(list, p.Err.Error())
-	}
+	list = lists.Map(newProblems(z.Name, before, after), func(p Problem) string { return p.Err.Error() })
 	return append(list, z.Lost(cluster, before, after)...), nil
 }
 
 // newProblems returns the problems that a change has made.
 func newProblems(zone string, before, after []Set) []Problem {
-	known := map[string]bool{}
-	for _, p := range Problems(zone, before) {
-		known[p.Err.Error()] = true
-	}
+	known := lists.Set(lists.Map(Problems(zone, before), func(p Problem) string { return p.Err.Error() }))
 	return slices.DeleteFunc(Problems(zone, after), func(p Problem) bool { return known[p.Err.Error()] })
 }
 

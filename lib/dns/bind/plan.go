@@ -16,6 +16,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // fileChanges is a change of the files that named reads.
@@ -164,10 +165,7 @@ func (s *Server) planPrimary(ctx context.Context, primary *Primary) (*fileChange
 	if err != nil {
 		return nil, err
 	}
-	byHand := map[string]bool{}
-	for _, st := range list {
-		byHand[st.zone()] = true
-	}
+	byHand := lists.Set(lists.Map(list, func(st statement) string { return st.zone() }))
 	want := *primary
 	refused := func(z Zone) bool { return primary.Refused[z.Name] != "" }
 	want.Zones = slices.DeleteFunc(slices.Clone(primary.Zones), func(z Zone) bool {
@@ -245,11 +243,8 @@ func (s *Server) servedSOA(ctx context.Context, zone string) (string, error) {
 
 // planRemoval plans to remove all zone files except the catalog's and those of the zones in kept.
 func (s *Server) planRemoval(p *fileChanges, kept []Zone) {
-	keep := make(map[string]bool, len(kept)+1)
+	keep := lists.Set(lists.Map(kept, func(z Zone) string { return fileName(z.Name) }))
 	keep[fileName(Catalog)] = true
-	for _, z := range kept {
-		keep[fileName(z.Name)] = true
-	}
 	files, _ := site.FileNames(s.zones) // none if the directory cannot be read
 	files = slices.DeleteFunc(files, func(file string) bool { return keep[file] || !strings.HasSuffix(file, zoneSuffix) })
 	slices.Sort(files)
