@@ -79,6 +79,18 @@ func TestLog(t *testing.T) {
 			lmtp[2]: D4: to=<ann@example.org>, relay=mail, status=sent (250 2.0.0 <ann@example.org> s3 Saved)`,
 		want: []string{"|ann@example.org|sent|stored in INBOX|", "|ann@example.org|discarded|dropped as a duplicate|", "|ann@example.org|sent|250 2.0.0 <ann@example.org> s3 Saved|"},
 	}, {
+		name: "rspamd names the account of a redirect, and otherwise Dovecot's log does",
+		log: `dovecot[1]: lmtp(ann@example.org)<7><s1>: sieve: msgid=<1@x>: redirect action: forwarded to <b@x.example>
+			smtpd[2]: A1: client=localhost[127.0.0.1]
+			cleanup[3]: A1: message-id=<1@x>
+			smtp[4]: A1: to=<b@x.example>, relay=x, status=sent (Ok)
+			smtpd[2]: B2: client=localhost[127.0.0.1]
+			cleanup[3]: B2: message-id=<1@x>
+			cleanup[3]: B2: milter-header-info: header X-Iwx-By: kim@exam from localhost[127.0.0.1]; from=<> to=<b@x.example> proto=ESMTP helo=<mail>: kim@example.org
+			smtp[4]: B2: to=<b@x.example>, relay=x, status=sent (Ok)`,
+		want: []string{"|b@x.example|sent|Ok; redirected by ann@example.org|ann@example.org",
+			"|b@x.example|sent|Ok; redirected by kim@example.org|kim@example.org"},
+	}, {
 		name: "a filter fails",
 		log: `dovecot[1]: lmtp(ann@example.org)<7><s1>: sieve: msgid=<1@x>: stored mail into mailbox 'INBOX'
 			dovecot[1]: lmtp(ann@example.org)<7><s1>: sieve: Execution of script /srv/a.sieve failed, but implicit keep was successful (user logfile /srv/a.log may reveal additional details)

@@ -140,8 +140,8 @@ func (h *history) readMessage(program, id, text string) {
 			h.add(m, "", attempt{to: order[4], original: order[4], state: "discarded", reason: order[5]})
 		case name == "X-Iwx-Spam":
 			m.spam = strings.Join(strings.Fields(strings.ReplaceAll(order[5], "?", " ")), " ") // Postfix logs a fold as "??".
-		case name == "X-Iwx-Redirect":
-			m.redirector = value
+		case name == "X-Iwx-By":
+			m.redirector = order[5]
 		case name == "X-Iwx-List":
 			m.list = cmp.Or(order[5], value) // Postfix cuts the header off after 60 bytes.
 		}
@@ -203,9 +203,10 @@ func (h *history) delivery(a *attempt) Delivery {
 	} else if d.Via != "" {
 		d.To, notes = a.to, []string{"forwarded by " + d.Via}
 	}
+	// Without rspamd, only the Message-ID connects a redirect with Dovecot's log. Dovecot submits mail from 127.0.0.1.
 	redirector := first.redirector
-	if d.Owner == "" && strings.HasSuffix(first.client, "[127.0.0.1]") { // Dovecot submits mail from there.
-		redirector = cmp.Or(h.redirects[first.messageID+" "+strings.ToLower(d.Recipient)], redirector)
+	if redirector == "" && d.Owner == "" && strings.HasSuffix(first.client, "[127.0.0.1]") {
+		redirector = h.redirects[first.messageID+" "+strings.ToLower(d.Recipient)]
 	}
 	if redirector != "" {
 		d.Owner, notes = redirector, append(notes, "redirected by "+redirector)

@@ -313,6 +313,9 @@ local function from_sieve(task, d)
   if not redirected and is_reply(task) and unattended:match(recipient.addr) then
     return order(task, "Discard", "nobody reads replies to this address")
   end
+  if redirected then
+    order(task, "By", login) -- Postfix logs it with the queue ID, which Dovecot's log does not have.
+  end
   local address, domain = author(task)
   if not redirected and owns(d, login, address, domain) then
     sign(task, key(d, domain))

@@ -265,12 +265,12 @@ func (s *server) patterns(postfix uint32) map[string]string {
 		`/^Received: from ` + regexp.QuoteMeta(forwardDomain) + ` \([^ ]+ \[` + regexp.QuoteMeta(s.spec.loopback().String()) + `\]\)/ IGNORE` + "\n"
 	return map[string]string{
 		"filtered": "/^X-Iwx-Hold: (.*)/ HOLD $1\n/^X-Iwx-Refuse: (.*)/ REJECT $1\n/^X-Iwx-Discard:/ DISCARD\n/^X-Iwx-List: (.*)/ INFO $1\n" + // see policy.lua
-			"/^X-Iwx-Spam: (.*)/ INFO $1\n/^X-Iwx-Drop: (.*)/ DISCARD $1\n" +
+			"/^X-Iwx-(By|Spam): (.*)/ INFO $2\n/^X-Iwx-Drop: (.*)/ DISCARD $1\n" +
 			"/^X-Iwx-(For|Redirect|Sign):/ FILTER " + s.spec.forwardHop() + "\n",
-		"outgoing": private + "/^X-Iwx-(Blocked|For|Hold|Inbox|List|Redirect|Sign|Spam):/ IGNORE\n/^X-Spam:[[:space:]]*Yes/ IGNORE\n",
+		"outgoing": private + "/^X-Iwx-(Blocked|By|For|Hold|Inbox|List|Redirect|Sign|Spam):/ IGNORE\n/^X-Spam:[[:space:]]*Yes/ IGNORE\n",
 
 		// Sieve sends no reply, rejection or notification for automatic mail (RFC 3834).
-		"delivered": private + "/^X-Iwx-List:/ IGNORE\n/^X-Spam:[[:space:]]*Yes/ PREPEND Auto-Submitted: auto-generated (spam)\n",
+		"delivered": private + "/^X-Iwx-(By|List):/ IGNORE\n/^X-Spam:[[:space:]]*Yes/ PREPEND Auto-Submitted: auto-generated (spam)\n",
 
 		"spam":          "/^X-Spam:[[:space:]]*Yes/ HOLD " + heldSpam + "\n",
 		"marked":        "/^X-Spam: Yes/ HOLD " + heldSpam + "\n", // rspamd marks its test patterns thus, and runs no rules for them
