@@ -156,14 +156,8 @@ func (s *Server) findClients(ctx context.Context, here *local.Server, source net
 
 // Sites returns the databases of all sites, as site.AllDatabases does.
 func Sites(ctx context.Context, store *state.Store) ([]*site.Database, error) {
-	var sites []*site.Site
 	rows, err := store.Sites(ctx)
-	for i := range rows {
-		if !rows[i].Deleted {
-			sites = append(sites, &rows[i].Site)
-		}
-	}
-	return site.AllDatabases(sites), err
+	return site.AllDatabases(state.PresentSites(rows)), err
 }
 
 // Selector returns the arguments of iwx-backup restore that choose the database of a site.

@@ -23,6 +23,16 @@ type SiteRow struct {
 	Purge bool   // if the site is being deleted (Spec.Deleted): its home goes too
 }
 
+// PresentSites returns the sites that are not being deleted. They point into rows.
+func PresentSites(rows []SiteRow) (list []*site.Site) {
+	for i := range rows {
+		if !rows[i].Deleted {
+			list = append(list, &rows[i].Site)
+		}
+	}
+	return list
+}
+
 // Sites returns the sites, by domain, with those that are being deleted.
 func (s *Store) Sites(ctx context.Context) ([]SiteRow, error) {
 	return s.sites(ctx, ``)

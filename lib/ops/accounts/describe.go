@@ -34,16 +34,12 @@ type Catalog struct {
 // Read describes the accounts of some users, or without any, all accounts. Of the others it has only the zones and
 // mail. The descriptions lack what AddSecrets adds.
 func Read(ctx context.Context, server *local.Server, users ...string) (*Catalog, error) {
-	c := &Catalog{Accounts: map[string]*archive.Account{}, Sites: map[string][]*site.Site{}, server: server}
+	c := &Catalog{Accounts: map[string]*archive.Account{}, server: server}
 	rows, err := server.Store.SitesOfUsers(ctx, users)
 	if err != nil {
 		return nil, err
 	}
-	for i := range rows {
-		if s := &rows[i].Site; !rows[i].Deleted {
-			c.Sites[s.User] = append(c.Sites[s.User], s)
-		}
-	}
+	c.Sites = lists.Group(state.PresentSites(rows), func(s *site.Site) string { return s.User })
 	for user, list := range c.Sites {
 		c.Accounts[user] = archive.Describe(user, list)
 	}

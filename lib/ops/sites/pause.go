@@ -45,10 +45,8 @@ func PauseAllDatabases(ctx context.Context, server *local.Server) error {
 	for user := range pauses { // Its sites may be gone.
 		byUser[user] = nil
 	}
-	for i := range rows {
-		if !rows[i].Deleted {
-			byUser[rows[i].User] = append(byUser[rows[i].User], &rows[i].Site)
-		}
+	for _, s := range state.PresentSites(rows) {
+		byUser[s.User] = append(byUser[s.User], s)
 	}
 	for _, user := range slices.Sorted(maps.Keys(byUser)) {
 		failed.Add(fault.Wrap(pause(ctx, server, user, byUser[user], pauses[user]), "user %s", user))

@@ -9,7 +9,9 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
+	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // user has the sites of one user before and after a change.
@@ -97,13 +99,8 @@ func (e *Editor) shareSettings(ctx context.Context, ch *Change) ([]user, error) 
 // OfUser returns the sites of the user of s, beginning with s. It leaves out others that are being deleted.
 func OfUser(ctx context.Context, server *local.Server, s *site.Site) ([]*site.Site, error) {
 	rows, err := server.Store.SitesOfUser(ctx, s.UID)
-	list := []*site.Site{s}
-	for i := range rows {
-		if rows[i].Domain != s.Domain && !rows[i].Deleted {
-			list = append(list, &rows[i].Site)
-		}
-	}
-	return list, err
+	others := lists.Filter(state.PresentSites(rows), func(other *site.Site) bool { return other.Domain != s.Domain })
+	return append([]*site.Site{s}, others...), err
 }
 
 // Owners returns which of the live files and databases of the user of s belong to which site.

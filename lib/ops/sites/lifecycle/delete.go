@@ -123,10 +123,8 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 // releaseZones is dnsops.Release for sites that are about to be deleted.
 func releaseZones(ctx context.Context, server *local.Server, rows []state.SiteRow, change *state.SiteChange) ([]string, error) {
 	var names []string
-	for i := range rows {
-		if !rows[i].Deleted { // Otherwise the first run has seen to it.
-			names = append(names, rows[i].Names()...)
-		}
+	for _, s := range state.PresentSites(rows) { // The first run has seen to the others.
+		names = append(names, s.Names()...)
 	}
 	return dnsops.Release(ctx, server, names, change)
 }

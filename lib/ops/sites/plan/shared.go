@@ -11,6 +11,7 @@ import (
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/site"
+	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
@@ -24,12 +25,7 @@ func (p *Plan) sitesOfUser(uid uint32) (list []*site.Site, err error) {
 		}
 	}
 	rows, err := p.editor.Store.SitesOfUser(p.ctx, uid)
-	for i := range rows {
-		if !rows[i].Deleted {
-			list = append(list, &rows[i].Site)
-		}
-	}
-	return list, err
+	return append(list, state.PresentSites(rows)...), err
 }
 
 // siteOfUser returns a site with the current settings of the named user, or nil if the user has none.
