@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/sockets"
 )
 
@@ -67,10 +68,7 @@ func Ask(ctx context.Context, dir string, n *cluster.Node, service string, quest
 	if err = WriteJSON(conn, question); err == nil {
 		err = ReadJSON(conn, answer)
 	}
-	if err != nil {
-		return fmt.Errorf("it has not answered: %w", err)
-	}
-	return nil
+	return fault.Wrap(err, "it has not answered")
 }
 
 // Answering returns a service with one question and one answer, both in JSON.

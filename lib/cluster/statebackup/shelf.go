@@ -140,11 +140,8 @@ func (s Shelf) removeAll(ours func(name string) bool) error {
 	}
 	var failed []error
 	for _, e := range entries {
-		if !ours(e.Name()) {
-			continue
-		}
-		if err := atomicfile.Remove(s.Path(e.Name())); err != nil {
-			failed = append(failed, err)
+		if ours(e.Name()) {
+			failed = append(failed, atomicfile.Remove(s.Path(e.Name())))
 		}
 	}
 	return errors.Join(failed...)

@@ -62,10 +62,7 @@ func reach(ctx context.Context, m Mount) error {
 		_, err := exec.LookPath("mount.ceph")
 		return fault.Hint(map[bool]error{true: errors.New("mount.ceph is not installed")}[err != nil], "iwx-cluster-setup install ceph")
 	}
-	if err := sockets.TryDial(ctx, "tcp", Endpoint(m.Source), TryLimit/2); err != nil {
-		return fmt.Errorf("the NFS server is not responding: %w", err)
-	}
-	return nil
+	return fault.Wrap(sockets.TryDial(ctx, "tcp", Endpoint(m.Source), TryLimit/2), "the NFS server is not responding")
 }
 
 // tryAt mounts a source on a new directory below dir while use runs.
