@@ -27,10 +27,7 @@ const copyPatience = 10 * time.Minute
 // that drop those of an unfinished first copy. Empty databases are in neither list.
 func (r *Replica) classifyDatabases(ctx context.Context) (foreign, drops []string, err error) {
 	list, _, err := r.server.schemas(ctx)
-	exists := map[string]bool{}
-	for _, d := range list {
-		exists[d.Name] = true
-	}
+	exists := lists.Set(lists.Map(list, func(d schema) string { return d.Name }))
 	var markers []string
 	for _, d := range list {
 		switch {

@@ -10,6 +10,7 @@ import (
 
 	"iwx/lib/lb/health"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // Settle is how long a server has to fail beside one that passes before it leaves, and how long it has to pass before
@@ -132,12 +133,9 @@ func stepsOf(tests []Tested) [][]health.Step {
 			steps[i] = append(steps[i], s)
 		}
 		for _, version := range slices.Sorted(maps.Keys(t.Extensions)) {
-			var missing []string
-			for _, name := range usualExtensions() {
-				if counts.required(version, name) && !slices.Contains(t.Extensions[version], name) {
-					missing = append(missing, name)
-				}
-			}
+			missing := lists.Filter(usualExtensions(), func(name string) bool {
+				return counts.required(version, name) && !slices.Contains(t.Extensions[version], name)
+			})
 			step := health.Step{Part: "PHP " + version + " extensions"}
 			if missing != nil {
 				step.Error = "missing: " + strings.Join(missing, ", ")

@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"iwx/lib/local"
+	"iwx/lib/site"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/weblog"
 	"iwx/lib/state"
+	"iwx/lib/sys/lists"
 )
 
 // maxUsages is how many users a server reports, the busiest first. They fit into one page.
@@ -22,10 +24,7 @@ func measure(ctx context.Context, s *local.Server, now time.Time) (*weblog.Page,
 	if err != nil {
 		return nil, err
 	}
-	uids := map[uint32]bool{}
-	for i := range sites {
-		uids[sites[i].UID] = true
-	}
+	uids := lists.Set(lists.Map(sites, func(spec site.Spec) uint32 { return spec.UID }))
 	list, err := unit.On(s.Root, nil).Measure(ctx, func(uid uint32) bool { return uids[uid] })
 	if err != nil {
 		return nil, err

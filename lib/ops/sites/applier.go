@@ -366,10 +366,7 @@ func (a *applier) pruneCertificates(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	used := map[string]bool{}
-	for i := range sites {
-		used[sites[i].Certificate] = true
-	}
+	used := lists.Set(lists.Map(sites, func(s site.Spec) string { return s.Certificate }))
 	for _, e := range entries {
 		// Other files are unfinished: the process that wrote them was killed.
 		digest, complete := strings.CutSuffix(e.Name(), ".pem")

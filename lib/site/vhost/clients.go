@@ -179,11 +179,7 @@ func apachePorts(list string, port uint16) (secure int, lacking []string, err er
 			}
 		}
 	}
-	for _, host := range hosts["443"] {
-		if !slices.Contains(hosts[fmt.Sprint(port)], host) {
-			lacking = append(lacking, host)
-		}
-	}
+	lacking = lists.Filter(hosts["443"], func(host string) bool { return !slices.Contains(hosts[fmt.Sprint(port)], host) })
 	return len(hosts["443"]), lacking, nil
 }
 
