@@ -22,7 +22,7 @@ func Block(t *testing.T) string {
 
 // claimBlock returns a block of loopback addresses, "127.a.b.", that no other
 // script has, in this process or another: a port on its last address stands for
-// it until the script ends. A block where a server of a killed test listens is not free.
+// it until the script ends.
 // All are of the same length, as the columns of tables depend on it.
 func claimBlock(cleanup func(func())) (string, error) {
 	for a := 20; a < 100; a++ {
@@ -32,10 +32,7 @@ func claimBlock(cleanup func(func())) (string, error) {
 			if err != nil {
 				continue
 			}
-			const tables = "/proc/thread-self/net" // a test may have given the first thread another network
-			if slices.ContainsFunc(append(sockets.Listeners(tables, "tcp"), sockets.Listeners(tables, "udp")...), func(other sockets.Listener) bool {
-				return strings.HasPrefix(other.At.String(), block) && other.At.String() != l.Addr().String()
-			}) {
+			if hasLeftovers(block, l) {
 				l.Close()
 				continue
 			}
@@ -44,4 +41,17 @@ func claimBlock(cleanup func(func())) (string, error) {
 		}
 	}
 	return "", fmt.Errorf("no block of loopback addresses is free")
+}
+
+// hasLeftovers reports whether a killed test has left a server in a block, or one of its addresses on the loopback
+// interface. Connections to such an address would come from the address itself instead of 127.0.0.1.
+func hasLeftovers(block string, claim net.Listener) bool {
+	const tables = "/proc/thread-self/net" // A test may have given the first thread another network.
+	for _, other := range append(sockets.Listeners(tables, "tcp"), sockets.Listeners(tables, "udp")...) {
+		if at := other.At.String(); strings.HasPrefix(at, block) && at != claim.Addr().String() {
+			return true
+		}
+	}
+	assigned, _ := net.InterfaceAddrs() // Where they cannot be listed, no test can have added one.
+	return slices.ContainsFunc(assigned, func(a net.Addr) bool { return strings.HasPrefix(a.String(), block) })
 }
