@@ -46,9 +46,9 @@ func (r *zoneReader) generate(args []word, place string) error {
 		text = strings.ReplaceAll(text, `\"`, `"`)
 	}
 
-	// Restore the current name afterwards: a following line without a name does not get a generated one.
-	owner, hasOwner, group := r.owner, r.hasOwner, r.group
-	defer func() { r.owner, r.hasOwner, r.group = owner, hasOwner, group }()
+	// The current name and its TTLs stay: a following line without a name does not get a generated one.
+	group := r.group
+	defer func() { r.group = group }()
 	for i := start; i <= stop; i += step {
 		nameText, err := substitute(args[1].text, i)
 		if err != nil {
@@ -67,8 +67,7 @@ func (r *zoneReader) generate(args []word, place string) error {
 		if err != nil || data == nil {
 			return fault.Errorf("$GENERATE: %q is not valid record data", dataText)
 		}
-		r.hasOwner = false
-		r.beginName(name)
+		r.group = map[string]uint32{}
 		if err := r.readRecord(name, ttl, append([]word{rest[0]}, data.words...), place); err != nil {
 			return err
 		}

@@ -117,7 +117,9 @@ func (r *zoneReader) readLine(e *zoneLine, place string) error {
 		if err != nil {
 			return err
 		}
-		r.beginName(owner)
+		if !r.hasOwner || owner != r.owner { // the records of a name begin
+			r.owner, r.hasOwner, r.group = owner, true, map[string]uint32{}
+		}
 		words = words[1:]
 	} else if !r.hasOwner {
 		return fault.Errorf("the line starts with whitespace, but there is no previous record to take the name from")
@@ -141,13 +143,6 @@ func isSOA(words []word) bool {
 // errNoOrigin is the error for a relative name in a file that does not say what it is
 // relative to.
 var errNoOrigin = errors.New("relative name, but no $ORIGIN or SOA record defines the zone")
-
-// beginName begins the records of a name.
-func (r *zoneReader) beginName(owner string) {
-	if !r.hasOwner || owner != r.owner {
-		r.owner, r.hasOwner, r.group = owner, true, map[string]uint32{}
-	}
-}
 
 // readTTLAndClass reads the optional TTL and class at the start of words, in either order. ttl is nil if
 // there is none. rest begins with the type, and is never empty. In an export of Cloudflare, a TTL of 1 means
