@@ -36,9 +36,7 @@ func fieldsOf(kind string) (list []field) {
 	switch {
 	case kind == "CAA":
 		return []field{plain, plain, octets} // the tag has no quotes
-	case kind == "X25", kind == "GPOS": // numbers
-		return []field{plain}
-	case create == nil:
+	case kind == "X25", kind == "GPOS", create == nil: // numbers, or an unknown type
 		return []field{plain}
 	}
 	// The library's structs have the fields in this order, and tags for the kinds of strings.

@@ -248,15 +248,11 @@ func (r *zoneReader) readRecord(owner string, ttl *uint32, words []word, place s
 	// the SOA record, which the following records have too.
 	seconds := uint32(DefaultTTL)
 	first, found := r.group[kind]
-	switch {
+	switch given := cmp.Or(ttl, r.defaultTTL, r.lastTTL); {
 	case found:
 		seconds = first
-	case ttl != nil:
-		seconds = *ttl
-	case r.defaultTTL != nil:
-		seconds = *r.defaultTTL
-	case r.lastTTL != nil:
-		seconds = *r.lastTTL
+	case given != nil:
+		seconds = *given
 	case kind == "SOA":
 		minimum, _ := strconv.ParseUint(data[strings.LastIndexByte(data, ' ')+1:], 10, 31)
 		seconds = uint32(minimum)

@@ -1,6 +1,7 @@
 package dns
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -48,10 +49,8 @@ func ParseType(text string) (string, error) {
 		return "", fault.Hint(bad, "DNSSEC signatures cannot be added manually")
 	case !inZones:
 		return "", fault.Hint(bad, "use a type such as A, AAAA, CAA, CNAME, HTTPS, MX, NS, SRV or TXT, or a number such as TYPE65280")
-	case onlyBIND()[kind] != "":
-		return onlyBIND()[kind], nil
 	}
-	return kind, nil
+	return cmp.Or(onlyBIND()[kind], kind), nil
 }
 
 // bySigner reports whether a signer makes the records of a type: RFC 4034, RFC 5155, RFC 8976, and older
