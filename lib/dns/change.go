@@ -33,10 +33,7 @@ func (z *Zone) Add(cluster *Defaults, key Key, data string, ttl *uint32) (change
 	if err := z.put(cluster, own, ttl, generated, before); err != nil {
 		return false, err
 	}
-	after, err := z.Compose(cluster)
-	if err != nil {
-		return false, err
-	}
+	after, _ := z.Compose(cluster) // put has composed the same zone.
 	if lost := z.Lost(cluster, before, after); len(lost) > 0 {
 		return true, fault.Hint(fault.New(fault.Usage, "after adding this record, %s", strings.Join(lost, "; ")),
 			"to point the name elsewhere, first run: iwx-dns delete %s %s", z.Name, key.Name)

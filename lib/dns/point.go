@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"iwx/lib/sys/lists"
 )
 
 // leadsSomewhere reports whether records of a type decide which server a browser connects to.
@@ -47,11 +49,8 @@ func (z *Zone) Elsewhere(cluster *Defaults, sets []Set, name string) (records []
 // IsMailHost reports whether an MX record among the zone's composed records leads to a name, if only through a CNAME.
 func (z *Zone) IsMailHost(sets []Set, name string) bool {
 	contents := contentsOf(z.Name, sets)
-	for _, set := range sets {
+	for _, set := range lists.Filter(sets, func(s Set) bool { return s.Type == "MX" }) {
 		for _, data := range set.Data {
-			if set.Type != "MX" {
-				break
-			}
 			if host, inZone := relativeName(Target(data), z.Name); inZone {
 				if a := contents.followAliases(host)["A"]; host == name || a != nil && a.Name == name {
 					return true
