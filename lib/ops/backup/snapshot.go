@@ -225,10 +225,7 @@ func (r *snapshotRun) markUnread(saved *snapshot.Saved) {
 		if i := slices.IndexFunc(r.sites, func(s *site.Site) bool { return strings.HasPrefix(name, filepath.Join("/", r.Root, s.Dir)+"/") }); i >= 0 {
 			domain = r.sites[i].Domain
 		}
-		unread.Add(domain, "files that could not be read")
 		r.lacks.Add(domain, "files that could not be read")
-	}
-	for domain := range unread {
 		unread[domain] = r.lacks[domain] // A later tag replaces an earlier one.
 	}
 	if len(unread) > 0 {
