@@ -8,6 +8,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // All restores everything that the manager has lost: the files and databases of sites, and the mailboxes. With mail,
@@ -100,9 +101,8 @@ func (r *Recovery) restoreBatch(batch []*site.Site) (failed fault.List) {
 		case r.DryRun:
 			failed.Add(r.printPlan(c, r.onDisk(s.Dir)))
 		default:
-			if groups[key] = append(groups[key], c); len(groups[key]) == 1 {
-				keys = append(keys, key)
-			}
+			keys = lists.AppendNew(keys, key)
+			groups[key] = append(groups[key], c)
 		}
 	}
 	for _, key := range keys {

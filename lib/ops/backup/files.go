@@ -8,7 +8,6 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	"iwx/lib/ops/sites"
@@ -144,8 +143,7 @@ func onlyRoot(dir string) error {
 		if err != nil {
 			return err
 		}
-		owner := info.Sys().(*syscall.Stat_t).Uid
-		if !info.IsDir() || owner != 0 || info.Mode().Perm()&0o022 != 0 && info.Mode()&fs.ModeSticky == 0 {
+		if !info.IsDir() || ownerOf(info) != 0 || info.Mode().Perm()&0o022 != 0 && info.Mode()&fs.ModeSticky == 0 {
 			return fault.New(fault.Failed, "refusing to use %s: other users can change %s", dir, at)
 		}
 		if at == "/" {

@@ -90,17 +90,17 @@ func ownerOf(info fs.FileInfo) uint32 { return info.Sys().(*syscall.Stat_t).Uid 
 // linkedMail returns the real paths of the mail domains and mailboxes that are links, by their usual paths.
 func linkedMail(server *local.Server) map[string]string {
 	links, top := map[string]string{}, filepath.Join("/", server.Root, mailboxes)
+	add := func(dir string, e fs.DirEntry) {
+		if name := path.Join(dir, e.Name()); e.Type() == fs.ModeSymlink {
+			links[name] = realPath(server, name)
+		}
+	}
 	domains, _ := os.ReadDir(top) // There may be no mail.
 	for _, domain := range domains {
-		names := []string{domain.Name()}
 		boxes, _ := os.ReadDir(filepath.Join(top, domain.Name()))
+		add(mailboxes, domain)
 		for _, box := range boxes {
-			names = append(names, domain.Name()+"/"+box.Name())
-		}
-		for i, e := range append([]fs.DirEntry{domain}, boxes...) {
-			if e.Type() == fs.ModeSymlink {
-				links[path.Join(mailboxes, names[i])] = realPath(server, path.Join(mailboxes, names[i]))
-			}
+			add(path.Join(mailboxes, domain.Name()), box)
 		}
 	}
 	return links

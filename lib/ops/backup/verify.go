@@ -157,8 +157,7 @@ func (v *verifier) readData() (err error) {
 	if damage == nil {
 		return err
 	}
-	first := damage.First
-	v.Warnf("the repository is damaged: %s", first)
+	v.Warnf("the repository is damaged: %s", damage.First)
 	done := v.AnnounceIfSlow("repair " + v.repository.Location)
 	lost, failure := v.repository.Repair(v.ctx, damage, snapshot.Source(v.Server), v.Now())
 	done()
