@@ -17,6 +17,7 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/site"
 	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/lists"
 )
 
 const (
@@ -102,11 +103,10 @@ func Save(c context.Context, z *Zones, zone *dns.Zone, former func(serial uint32
 
 // serversWithoutDNS returns a warning for each server that cannot serve zones.
 func serversWithoutDNS(ctx context.Context, server *local.Server) (warnings []string, err error) {
+	lacks := func(l site.MissingPrerequisite) bool { return l.Name == prereq.NameDNS }
 	add := func(name string, list []site.MissingPrerequisite) {
-		for _, l := range list {
-			if l.Name == prereq.NameDNS {
-				warnings = append(warnings, fmt.Sprintf("%s: %s; on that server: %s", name, l.Detail, l.Remedy))
-			}
+		for _, l := range lists.Filter(list, lacks) {
+			warnings = append(warnings, fmt.Sprintf("%s: %s; on that server: %s", name, l.Detail, l.Remedy))
 		}
 	}
 	here, err := desired.MissingPrerequisites(ctx, server)
@@ -122,7 +122,6 @@ func serversWithoutDNS(ctx context.Context, server *local.Server) (warnings []st
 	}
 	var ids []string
 	for i := range nodes {
-		lacks := func(l site.MissingPrerequisite) bool { return l.Name == prereq.NameDNS }
 		if n := &nodes[i]; n.QueueState() != cluster.StateUnreachable && n.Status.Sites != nil && slices.ContainsFunc(n.Status.Sites.MissingPrerequisites, lacks) {
 			ids = append(ids, n.ID)
 		}
