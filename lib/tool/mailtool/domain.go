@@ -98,13 +98,6 @@ type domainListVerb struct {
 	cli.Output
 }
 
-// domainRow is a domain in the output of list.
-type domainRow struct {
-	name              string
-	accounts, aliases int
-	sendOnly          bool
-}
-
 // Run lists the domains.
 func (v *domainListVerb) Run(c *cli.Context, m *mailboxes) error {
 	accounts, aliases := map[string]int{}, map[string]int{}
@@ -115,16 +108,14 @@ func (v *domainListVerb) Run(c *cli.Context, m *mailboxes) error {
 			accounts[mail.Domain(a.Name)]++
 		}
 	}
-	var rows []domainRow
-	for _, domain := range slices.Sorted(slices.Values(slices.Concat(m.directory.Domains, m.directory.SendOnly))) {
-		rows = append(rows, domainRow{domain, accounts[domain], aliases[domain], slices.Contains(m.directory.SendOnly, domain)})
-	}
-	return cli.Table[domainRow]{Singular: "domain", Plural: "domains", Empty: "no domains yet: iwx-mail domain add example.org", Columns: []cli.Column[domainRow]{
-		{Name: "domain", Value: func(r domainRow) any { return r.name }},
-		{Name: "accounts", Value: func(r domainRow) any { return r.accounts }},
-		{Name: "aliases", Value: func(r domainRow) any { return r.aliases }},
-		{Name: "send_only", Value: func(r domainRow) any { return r.sendOnly }, Detail: len(m.directory.SendOnly) == 0},
-	}}.Write(c, v.Output, rows)
+	sendOnly := m.directory.SendOnly
+	domains := slices.Sorted(slices.Values(slices.Concat(m.directory.Domains, sendOnly)))
+	return cli.Table[string]{Singular: "domain", Plural: "domains", Empty: "no domains yet: iwx-mail domain add example.org", Columns: []cli.Column[string]{
+		{Name: "domain", Value: func(d string) any { return d }},
+		{Name: "accounts", Value: func(d string) any { return accounts[d] }},
+		{Name: "aliases", Value: func(d string) any { return aliases[d] }},
+		{Name: "send_only", Value: func(d string) any { return slices.Contains(sendOnly, d) }, Detail: len(sendOnly) == 0},
+	}}.Write(c, v.Output, domains)
 }
 
 type domainDeleteVerb struct {
