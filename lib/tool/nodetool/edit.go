@@ -74,13 +74,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 	case node.Address == to:
 		c.Notef("node %s already has the address %s; nothing changed", node.Name, to)
 	case v.DryRun:
-		lines, err := describeMove(c, server, node, to, former)
-		if err != nil {
-			return err
-		}
-		for _, line := range lines {
-			c.Printf("%s\n", line)
-		}
+		return describeMove(c, server, node, to, former)
 	default:
 		if err := server.Store.SetAddress(c, node.ID, to, former); err != nil {
 			return err
@@ -181,14 +175,14 @@ func (v *editVerb) newAddress(c *cli.Context, server *local.Server, node *cluste
 	return to, err
 }
 
-// describeMove returns the lines for --dry-run: the profile items and balanced services that change if the
+// describeMove prints the lines for --dry-run: the profile items and balanced services that change if the
 // node gets the address to. former is the old address that keeps access to the shares during the move, if
 // it is valid.
-func describeMove(c *cli.Context, server *local.Server, node *cluster.Node, to, former netip.Addr) ([]string, error) {
+func describeMove(c *cli.Context, server *local.Server, node *cluster.Node, to, former netip.Addr) error {
 	// Compute the desired state with the old and the new address, to compare the profiles.
 	before, err := desired.Load(c, server)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	members := slices.Clone(before.Members)
 	for i := range members {
@@ -198,17 +192,17 @@ func describeMove(c *cli.Context, server *local.Server, node *cluster.Node, to, 
 	}
 	after, err := desired.LoadFor(c, server, members)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	lines := []string{fmt.Sprintf("node %s: address %s instead of %s", node.Name, to, node.Address)}
 	oldProfiles, err := documents(before, node.ID)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	newProfiles, err := documents(after, node.ID)
 	if err != nil {
-		return nil, err
+		return err
 	}
+	c.Printf("node %s: address %s instead of %s\n", node.Name, to, node.Address)
 	for i, where := range []string{"the manager", node.Name} {
 		for _, item := range newProfiles[i].Items {
 			same := func(other converge.Item) bool {
@@ -217,18 +211,18 @@ func describeMove(c *cli.Context, server *local.Server, node *cluster.Node, to, 
 			switch {
 			case slices.ContainsFunc(oldProfiles[i].Items, same):
 			case item.Kind == storage.KindExport && former.IsValid():
-				lines = append(lines, fmt.Sprintf("on %s: %s to %s, and to %s until %s has moved", where, item, to, former, node.Name))
+				c.Printf("on %s: %s to %s, and to %s until %s has moved\n", where, item.String(), to, former, node.Name)
 			default:
-				lines = append(lines, fmt.Sprintf("on %s: %s", where, item))
+				c.Printf("on %s: %s\n", where, item.String())
 			}
 		}
 	}
 	for i := range after.Balancing.Policies {
 		if p := &after.Balancing.Policies[i]; p.HasMember(node.ID) {
-			lines = append(lines, fmt.Sprintf("balance %s on %s to %s", p.Name(), p.VIP, to))
+			c.Printf("balance %s on %s to %s\n", p.Name(), p.VIP, to)
 		}
 	}
-	return lines, nil
+	return nil
 }
 
 // documents returns the profiles of the manager and of a node.
