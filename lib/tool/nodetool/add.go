@@ -147,21 +147,20 @@ func (v *addVerb) checkName(c *cli.Context, server *local.Server) (id string, er
 	if err != nil {
 		return "", err
 	}
-	i := slices.IndexFunc(members, func(n cluster.Node) bool { return n.Name == v.Name })
+	n := lists.Find(members, func(n cluster.Node) bool { return n.Name == v.Name })
 	switch {
-	case i < 0 && v.Rejoin:
+	case n == nil && v.Rejoin:
 		return "", fault.Hint(fault.New(fault.Failed, "cannot rejoin: no such node %q", v.Name),
 			"for a new node: iwx-node add %s", v.Name)
-	case i < 0:
+	case n == nil:
 		return "", nil
-	case members[i].Membership == cluster.Leaving:
-		return "", fault.Hint(fault.New(fault.Failed, "%q is still a member: %s", v.Name, describeLeaving(c, &members[i])),
+	case n.Membership == cluster.Leaving:
+		return "", fault.Hint(fault.New(fault.Failed, "%q is still a member: %s", v.Name, describeLeaving(c, n)),
 			"wait until it has left: iwx-node delete %s", v.Name)
 	case !v.Rejoin:
-		return "", fault.Hint(fault.New(fault.Failed, "%q is already a member: it joined %s", v.Name, human.Ago(members[i].JoinedAt, server.Now())),
+		return "", fault.Hint(fault.New(fault.Failed, "%q is already a member: it joined %s", v.Name, human.Ago(n.JoinedAt, server.Now())),
 			"to let that server join again: iwx-node add %s --rejoin\nif it is gone: iwx-node delete %s --force", v.Name, v.Name)
 	}
-	n := &members[i]
 	if n.QueueState() != cluster.StateUnreachable {
 		c.Warnf("%s is currently connected; the server that uses the token will replace it", v.Name)
 	}
