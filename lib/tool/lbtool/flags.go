@@ -81,9 +81,7 @@ func (f *policyFlags) apply(b *balancing, p *lb.Policy) error {
 		if err != nil {
 			return err
 		}
-		for _, s := range servers {
-			p.Only = append(p.Only, s.ID)
-		}
+		p.Only = lists.Map(servers, func(s lb.Server) string { return s.ID })
 	}
 	if err := setSwitch(&p.OneServer, "one server", f.OneServer); err != nil {
 		return err
