@@ -199,8 +199,5 @@ func (v *addVerb) checkName(c *cli.Context, server *local.Server) (id string, er
 // openToken returns the token for name that can still be used, nil if there is none.
 func openToken(c *cli.Context, server *local.Server, name string) (*cluster.Token, error) {
 	tokens, err := server.Store.Tokens(c)
-	if err != nil {
-		return nil, err
-	}
-	return lists.Find(tokens, func(t cluster.Token) bool { return t.Name == name && t.State(c.Now()) == cluster.TokenOpen }), nil
+	return lists.Find(tokens, func(t cluster.Token) bool { return t.Name == name && t.State(c.Now()) == cluster.TokenOpen }), err
 }
