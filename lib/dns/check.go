@@ -100,8 +100,7 @@ func Problems(zone string, list []Set) (found []Problem) {
 					add(Mistake, fault.New(fault.Usage, "%s TXT contains %#U, which mail servers do not understand: use plain ASCII characters", fullName(s.Name, zone), odd))
 				}
 			}
-			severity, err := c.checkTarget(s, data)
-			add(severity, err)
+			add(c.checkTarget(s, data))
 		}
 	}
 	return found
