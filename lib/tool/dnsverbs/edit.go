@@ -219,7 +219,7 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	// With the former text, saveZone allows deleting from a zone that BIND refuses already.
+	// With the former text, Save allows deleting from a zone that BIND refuses already.
 	former, _ := dns.Render(zone, z.Defaults)
 	n, err := zone.Delete(z.Defaults, r.Key, r.Data)
 	if err != nil {
