@@ -281,12 +281,14 @@ end
 -- sent_before reports whether Sieve repeats a redirect or a reply. Dovecot forgets what a script has sent whenever it
 -- cannot store the message, as in a full mailbox, and runs the script again at each retry.
 local function sent_before(task, login, recipient, redirected)
-  if redirected then -- The line below Dovecot's has the queue ID of the message.
-    local lines = task:get_header_full("Received") or {}
-    for n = 1, #lines - 1 do
-      if lines[n].value:find("%swith LMTP%s") then
-        return repeated(week, login, recipient, redirected:lower(), lines[n + 1].value)
+  if redirected then
+    -- The first queue ID below Dovecot's line identifies the message. The line that names a local sender has none.
+    local below
+    for _, line in ipairs(task:get_header_full("Received") or {}) do
+      if below and line.value:find("%sid%s") then
+        return repeated(week, login, recipient, redirected:lower(), line.value)
       end
+      below = below or line.value:find("%swith LMTP%s")
     end
   elseif is_reply(task) then
     local answered = task:get_header("In-Reply-To")
