@@ -115,4 +115,5 @@ func httpd(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	ts.Check(os.WriteFile(filepath.Join(root, "etc/pki/tls/certs/localhost.crt"), certificate, 0o600))
 	service(ts, root, args[1]+":80", exec.Command(filepath.Join(ts.Getenv("TOOLS"), "httpd"), "-f", filepath.Join(root, "etc/httpd/conf/httpd.conf"), "-DFOREGROUND"))
+	awaitWorkers(ts, root, "run/httpd/httpd.pid", "var/log/httpd/error_log")
 }

@@ -73,11 +73,17 @@ func apache(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	root := layOut(ts, args, "etc/apache2/apache2.conf", ApacheConfig, "etc/apache2/sites-enabled", "run/apache2", "var/log/apache2")
 	service(ts, root, args[1]+":80", exec.Command("apache2", "-f", filepath.Join(root, "etc/apache2/apache2.conf"), "-DFOREGROUND"))
+	awaitWorkers(ts, root, "run/apache2/apache2.pid", "var/log/apache2/error.log")
+}
 
-	// Apache listens before it writes its pid file. Until then, "apache2 -k graceful" would start a second server.
-	until(ts, "apache2 writes its pid file", func() bool {
-		pid, _ := host.ReadPID(filepath.Join(root, "run/apache2/apache2.pid"))
-		return pid != 0
+// awaitWorkers waits until a web server can be reloaded, and shows its error log if the script fails. An open port is
+// not enough, and neither is the pid file: Apache writes it before it handles signals, so a reload would kill it.
+func awaitWorkers(ts *testscript.TestScript, root, pidFile, errorLog string) {
+	showLog(ts, filepath.Join(root, errorLog))
+	until(ts, "the web server starts a worker", func() bool {
+		pid, _ := host.ReadPID(filepath.Join(root, pidFile))
+		workers, _ := process.Children(pid)
+		return pid != 0 && len(workers) > 0
 	})
 }
 
@@ -103,6 +109,7 @@ func nginx(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	root := layOut(ts, args, "etc/nginx/nginx.conf", NginxConfig, "etc/nginx/conf.d", "run", "var/log/nginx", "var/lib/nginx")
 	service(ts, root, args[1]+":80", exec.Command("nginx", "-c", filepath.Join(root, "etc/nginx/nginx.conf")))
+	awaitWorkers(ts, root, "run/nginx.pid", "var/log/nginx/error.log")
 }
 
 // fpm runs a PHP-FPM below a root directory, with a pool as on its distribution, and waits until it has
