@@ -89,10 +89,10 @@ func (t Tool) completion(c *Context, words []string) completion {
 		return completion{}
 	}
 	c.Root = c.Getenv("IWX_ROOT")
-	// Read the finished words, to learn the verb, the given flags and the number of arguments.
+	// Read the finished words, to learn the verb, the given flags and the arguments.
 	verb, last := parser.Model.Node, len(words)-1
 	given := map[*kong.Flag]bool{}
-	onlyArguments, arguments := false, 0
+	onlyArguments := false
 	for i := 0; i < last; i++ {
 		word := words[i]
 		switch {
@@ -116,17 +116,17 @@ func (t Tool) completion(c *Context, words []string) completion {
 			if f.Name == "root" {
 				c.Root = words[i][start:]
 			}
-		case arguments == 0 && verbNamed(verb, word) != nil:
+		case c.Positional == nil && verbNamed(verb, word) != nil:
 			verb = verbNamed(verb, word)
-		case takesCommand(verb, arguments):
+		case takesCommand(verb, len(c.Positional)):
 			return completion{kind: "command", start: i + 1, label: "command"}
 		default:
-			arguments++
+			c.Positional = append(c.Positional, word)
 		}
 	}
 
 	// Complete the last word: as a flag or its value, a verb, a command, or an argument.
-	word := words[last]
+	word, arguments := words[last], len(c.Positional)
 	if !onlyArguments && strings.HasPrefix(word, "-") {
 		if flags, start := flagsIn(verb, word); start > 0 {
 			f := flags[len(flags)-1]

@@ -21,6 +21,8 @@ import (
 type Context struct {
 	context.Context
 
+	Positional []string // during completion: the verb's arguments before the cursor, without flags
+
 	Tool   string    // name of the tool, for messages and hints
 	Args   []string  // as given to Main
 	Root   string    // absolute directory of the server's files; "" is /

@@ -173,10 +173,9 @@ func completeKeys() (list []cli.Candidate) {
 
 // completeSetting completes the last word of config set: a key, or its value in either form.
 func completeSetting(c *cli.Context) (list []cli.Candidate) {
-	before, word := c.Args[slices.Index(c.Args, "set")+1:len(c.Args)-1], c.Args[len(c.Args)-1]
-	name, _, joined := strings.Cut(word, "=")
+	name, _, joined := strings.Cut(c.Args[len(c.Args)-1], "=")
 	prefix := name + "="
-	if _, key := parseSettings(before); key != nil {
+	if _, key := parseSettings(c.Positional); key != nil {
 		name, prefix = *key, ""
 	} else if !joined {
 		return completeKeys()
