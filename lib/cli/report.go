@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -58,9 +59,9 @@ func (c *Context) finish(err error) int {
 }
 
 // PrintError prints an error as a verb's result is printed, for a verb that continues after it. Joined errors each
-// get their own hint, but the same hint is printed only once.
+// get their own hint, but a repeated error or hint is printed only once.
 func (c *Context) PrintError(err error) {
-	list := SplitJoined(err)
+	list := slices.CompactFunc(SplitJoined(err), func(a, b error) bool { return a.Error() == b.Error() && hintOf(a) == hintOf(b) })
 	for i, one := range list {
 		for line := range strings.Lines(strings.TrimRight(fault.Message(one), "\n")) {
 			fmt.Fprintf(c.Stderr, "%s: %s\n", c.Tool, printable(strings.TrimRight(line, "\n")))

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"errors"
 	"path"
 	"slices"
 
@@ -13,8 +14,9 @@ import (
 
 // All restores everything that the manager has lost: the files and databases of sites, and the mailboxes. With mail,
 // it also restores deleted messages into mailboxes that are not lost. One failure does not stop the rest.
-func (r *Recovery) All(mail bool) error {
+func (r *Recovery) All(mail bool) (err error) {
 	followed, failed := r.restoreFollowed() // first, since homes may be links into those
+	defer func() { err = errors.Join(err, failed.Join()) }()
 	lost, err := snapshot.LostSites(r.ctx, r.Server)
 	if err != nil {
 		return err
@@ -41,10 +43,10 @@ func (r *Recovery) All(mail bool) error {
 	if mail = mail && hasAccounts(directory) || !mailLost.IsZero(); mail {
 		failed.Add(r.Mail("", "", ""))
 	}
-	if len(lost)+followed+databases == 0 && !mail && err == nil {
+	if len(lost)+followed+databases == 0 && !mail && len(failed) == 0 {
 		r.Notef("nothing to restore: no site, database or mailbox is missing")
 	}
-	return failed.Join()
+	return nil
 }
 
 // sitesAtOnce is how many sites one run of restic restores. Each run takes a second to start, and restic compares each
