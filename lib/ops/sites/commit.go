@@ -93,6 +93,11 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	for _, note := range ch.zoneNotes {
 		e.Notef("%s", note)
 	}
+	if e.Web != nil { // Its reload succeeds if it does not run.
+		if why, _ := e.Web.WhyStopped(ctx); why != "" {
+			warnings = append(warnings, "on this server, "+why)
+		}
+	}
 	e.WarnAll(slices.Concat(ch.Warnings, warnings, sessionWarnings))
 	return op, errors.Join(e.dropRemoved(ctx, drops), e.applier.pruneCertificates(ctx))
 }
@@ -223,7 +228,10 @@ func (e *Editor) openSessions(ctx context.Context, ch *Change, before map[string
 			pools = append(pools, spec)
 		}
 	}
-	hasFormer := func(domain string) bool { return before[domain] != nil } // nodes have the former pool until they run the entry
+	hasFormer := func(uid uint32) bool { // The user's other sites keep their pools, as do nodes until they run the entry.
+		rows, err := e.Store.SitesOfUser(ctx, uid)
+		return err != nil || len(rows) > 0
+	}
 	if err := e.setRedisUsers(ctx, pools, hasFormer); err != nil {
 		return nil, err
 	}

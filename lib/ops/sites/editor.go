@@ -359,8 +359,8 @@ func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
 }
 
 // setRedisUsers creates, updates or deletes the Redis users for the PHP sessions of sites. keeps reports
-// whether a site's former password has to stay valid. Without Redis it does nothing.
-func (e *Editor) setRedisUsers(ctx context.Context, specs []site.Spec, keeps func(domain string) bool) error {
+// whether a user's former passwords have to stay valid. Without Redis it does nothing.
+func (e *Editor) setRedisUsers(ctx context.Context, specs []site.Spec, keeps func(uid uint32) bool) error {
 	if len(specs) == 0 {
 		return nil
 	}

@@ -93,6 +93,6 @@ func (e *Editor) Repair(ctx context.Context, homes bool) error {
 	if err != nil {
 		return errors.Join(refused, err)
 	}
-	err = e.setRedisUsers(ctx, presentSpecs(rows), func(string) bool { return len(behind) > 0 })
+	err = e.setRedisUsers(ctx, presentSpecs(rows), func(uint32) bool { return len(behind) > 0 })
 	return errors.Join(refused, err, e.applier.pruneCertificates(ctx))
 }

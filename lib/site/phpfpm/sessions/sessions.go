@@ -15,10 +15,11 @@ import (
 )
 
 // SetUsers creates the users of the sites, with the passwords that are in their pools, and deletes those of
-// sites that are Deleted. If hasFormerPool reports that a server may still use the former pool of a site, the
-// former passwords stay valid too. Repeating it is safe.
-func SetUsers(ctx context.Context, r *phpfpm.Redis, specs []site.Spec, hasFormerPool func(domain string) bool) error {
+// sites that are Deleted. It revokes all other passwords of a user, unless keeps reports that pools outside specs may
+// still have them. Repeating it is safe.
+func SetUsers(ctx context.Context, r *phpfpm.Redis, specs []site.Spec, keeps func(uid uint32) bool) error {
 	var commands [][]any
+	commandOf := map[string]int{} // One command sets all passwords of a user, whose sites can have different ones.
 	for i := range specs {
 		s, name := &specs[i], phpfpm.RedisUser(&specs[i].Site)
 		// Take the password from the site's pool: it follows the last = in session.save_path, see Redis.SavePath.
@@ -26,15 +27,18 @@ func SetUsers(ctx context.Context, r *phpfpm.Redis, specs []site.Spec, hasFormer
 		_, settings, _ := strings.Cut(s.Pool, "\nphp_value[session.save_handler] = redis\n")
 		path, _, _ := strings.Cut(settings, "\"\n")
 		password := path[strings.LastIndexByte(path, '=')+1:]
-		switch {
+		switch at, seen := commandOf[name]; {
 		case s.Deleted: // it may have had sessions in Redis before
 			commands = append(commands, []any{"DELUSER", name})
 		case password == "":
+		case seen:
+			commands[at] = append(commands[at], ">"+password)
 		default:
+			commandOf[name] = len(commands)
 			command := []any{"SETUSER", name, "on", "resetkeys", "~" + name + ":*", "resetchannels", "-@all",
 				// What the session handler of PHP sends. It releases its lock by a script.
 				"+get", "+getex", "+set", "+setex", "+del", "+exists", "+expire", "+eval", "+evalsha"}
-			if !hasFormerPool(s.Domain) {
+			if !keeps(s.UID) {
 				command = append(command, "resetpass")
 			}
 			commands = append(commands, append(command, ">"+password))
