@@ -108,14 +108,12 @@ func (b Balance) vips(context.Context) Result {
 	case len(b.Setup.VIPs) == 0:
 		return warn("iwx-lb vip add IP", "there is no virtual IP yet")
 	}
-	var missing []string
-	for _, v := range b.Setup.VIPs {
-		if _, held := b.Facts.Find(v.Addr); !held {
-			missing = append(missing, v.Addr.String())
-		}
-	}
+	missing := lists.Filter(b.Setup.Addrs(), func(addr netip.Addr) bool {
+		_, held := b.Facts.Find(addr)
+		return !held
+	})
 	if missing != nil {
-		return fail("to see why: iwx-cluster-setup status", "the manager does not hold %s", strings.Join(missing, " "))
+		return fail("to see why: iwx-cluster-setup status", "the manager does not hold %s", join(missing))
 	}
 	return ok("the manager holds %s", human.Count(len(b.Setup.VIPs), "virtual IP", "virtual IPs"))
 }

@@ -54,8 +54,8 @@ func (h Host) fail2ban(ctx context.Context) Result {
 	}
 	for _, jail := range jails {
 		if missing := h.banned(ignored[jail]); missing != nil {
-			return warn("add this to the [DEFAULT] section of /etc/fail2ban/jail.local: ignoreip = 127.0.0.1/8 ::1 "+join(h.Checkers, " ")+"; then: fail2ban-client reload",
-				"fail2ban may ban the manager (%s): jail %s does not ignore it", join(missing, " "), jail)
+			return warn("add this to the [DEFAULT] section of /etc/fail2ban/jail.local: ignoreip = 127.0.0.1/8 ::1 "+join(h.Checkers)+"; then: fail2ban-client reload",
+				"fail2ban may ban the manager (%s): jail %s does not ignore it", join(missing), jail)
 		}
 	}
 	return ok("fail2ban does not ban the manager")
@@ -76,21 +76,18 @@ func (h Host) crowdsec() Result {
 	}
 	if missing := h.banned(words); missing != nil {
 		return warn("add it to the ip list of a whitelist in /etc/crowdsec/parsers/s02-enrich, then run: systemctl reload crowdsec",
-			"crowdsec may ban the manager: no whitelist contains %s", join(missing, " "))
+			"crowdsec may ban the manager: no whitelist contains %s", join(missing))
 	}
 	return ok("crowdsec does not ban the manager")
 }
 
 // banned returns the manager's addresses that are not among the words, which may be addresses,
 // networks and anything else.
-func (h Host) banned(ignored []string) (missing []netip.Addr) {
-	for _, addr := range h.Checkers {
-		if !slices.ContainsFunc(ignored, func(word string) bool {
+func (h Host) banned(ignored []string) []netip.Addr {
+	return lists.Filter(h.Checkers, func(addr netip.Addr) bool {
+		return !slices.ContainsFunc(ignored, func(word string) bool {
 			network, err := netip.ParsePrefix(word)
 			return err == nil && network.Masked().Contains(addr) || word == addr.String()
-		}) {
-			missing = append(missing, addr)
-		}
-	}
-	return missing
+		})
+	})
 }

@@ -26,9 +26,7 @@ import (
 // follows.
 const NameNetwork = "network"
 
-func join(addrs []netip.Addr, separator string) string {
-	return lists.Join(addrs, separator, netip.Addr.String)
-}
+func join(addrs []netip.Addr) string { return lists.Join(addrs, " ", netip.Addr.String) }
 
 // Firewall names the firewall that drops packets here, and the ports that it must accept. For ufw and firewalld, the
 // remedy has the missing rules.
