@@ -1,6 +1,10 @@
 package state
 
-import "context"
+import (
+	"context"
+
+	"iwx/lib/sys/lists"
+)
 
 // TransferKeys returns the keys that sign zone transfers, in base64, by node id; the manager's is at "". For
 // each of nodes that has none, and for the manager, it stores a new key from fresh.
@@ -8,13 +12,8 @@ func (s *Store) TransferKeys(ctx context.Context, nodes []string, fresh func() s
 	var keys map[string]string
 	var missing []string
 	read := func(t *tx) (err error) {
-		missing = nil
 		keys, err = pairs[string, string](t, `SELECT node, secret FROM transfer_key`)
-		for _, node := range append([]string{""}, nodes...) {
-			if keys[node] == "" {
-				missing = append(missing, node)
-			}
-		}
+		missing = lists.Filter(append([]string{""}, nodes...), func(node string) bool { return keys[node] == "" })
 		return err
 	}
 	if err := s.view(ctx, read); err != nil || missing == nil {
