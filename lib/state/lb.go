@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -32,9 +31,7 @@ func (t *tx) balancing() (setup lb.Setup, err error) {
 	if setup.Policies, err = all(t, object[lb.Policy], `SELECT policy FROM policy`); err != nil {
 		return setup, err
 	}
-	slices.SortFunc(setup.Policies, func(a, b lb.Policy) int {
-		return cmp.Or(a.VIP.Compare(b.VIP), cmp.Compare(a.Port, b.Port))
-	})
+	slices.SortFunc(setup.Policies, func(a, b lb.Policy) int { return a.Key().Compare(b.Key()) })
 	setup.Drains, err = t.drains()
 	return setup, err
 }
