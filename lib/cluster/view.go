@@ -166,10 +166,7 @@ func (m *Manager) readState(ctx context.Context, old, next *view) error {
 		}
 		after = records[len(records)-1].Seq
 		for _, r := range records {
-			if r.Kind == queue.KindCommand && r.Body != nil {
-				c, err := queue.DecodeCommand(r.Body)
-				next.secret = next.secret || err == nil && c.Sensitive
-			}
+			next.secret = next.secret || r.IsSensitive()
 		}
 		// Keep the last records, as many as fit into one page; at least one.
 		tail := append(next.tail[:len(next.tail):len(next.tail)], records...)

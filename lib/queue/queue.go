@@ -159,6 +159,15 @@ func (r *Record) Position() Position {
 	return Position{Epoch: r.Epoch, Seq: r.Seq, Hash: r.Hash}
 }
 
+// IsSensitive reports whether the record still holds the text of a sensitive command.
+func (r *Record) IsSensitive() bool {
+	if r.Kind != KindCommand || r.Body == nil {
+		return false
+	}
+	c, err := DecodeCommand(r.Body)
+	return err == nil && c.Sensitive
+}
+
 // Disposition is the decision of a void record about the entry that it names.
 type Disposition string
 

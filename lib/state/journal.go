@@ -143,7 +143,7 @@ func (j *Journal) Commit(ctx context.Context, c *replay.Changes) error {
 			if i == len(c.Records)-1 {
 				sig = c.Sig
 			}
-			if err := t.insertRecord(r, isSensitive(r), sig); err != nil {
+			if err := t.insertRecord(r, r.IsSensitive(), sig); err != nil {
 				return err
 			}
 			if !r.IsChange() {
@@ -187,14 +187,6 @@ func (j *Journal) Commit(ctx context.Context, c *replay.Changes) error {
 		err = j.store.truncateWAL(ctx)
 	}
 	return err
-}
-
-func isSensitive(r *queue.Record) bool {
-	if r.Kind != queue.KindCommand || r.Body == nil {
-		return false
-	}
-	c, err := queue.DecodeCommand(r.Body)
-	return err == nil && c.Sensitive
 }
 
 // Unreported returns up to limit attempts that ended after row number after,

@@ -233,7 +233,7 @@ func (r *recovery) withdraw() error {
 func (r *recovery) insert() error {
 	for i := range r.found.Records {
 		rec := &r.found.Records[i]
-		if err := r.insertRecord(rec, isSensitive(rec), nil); err != nil {
+		if err := r.insertRecord(rec, rec.IsSensitive(), nil); err != nil {
 			return err
 		}
 		if rec.Kind == queue.KindEpoch {
