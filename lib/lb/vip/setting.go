@@ -14,6 +14,7 @@ import (
 
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // kernelSetting is something in the kernel that a virtual address needs: a value in a file below
@@ -154,9 +155,7 @@ func (h *heldAddress) applySetting(ctx context.Context, s kernelSetting) error {
 		recorded = &changedSetting{Before: value, After: s.value}
 		h.changes.Settings[s.name] = recorded
 	}
-	if !recorded.uses(h.addr) {
-		recorded.Users = append(recorded.Users, h.addr)
-	}
+	recorded.Users = lists.AppendNew(recorded.Users, h.addr)
 	if err := h.changes.write(h.applier.ChangesFile); err != nil || s.accepts(value) {
 		return err
 	}
