@@ -297,10 +297,7 @@ func (w *walker) call(n *syntax.CallExpr, here simple) {
 	if len(n.Args) == 0 {
 		return
 	}
-	here.argv = nil
-	for _, word := range n.Args {
-		here.argv = append(here.argv, w.word(word))
-	}
+	here.argv = lists.Map(n.Args, w.word)
 	for _, assign := range n.Assigns {
 		here.env = append(slices.Clone(here.env), w.source(assign))
 		here.before = append(slices.Clone(here.before), w.source(assign))
