@@ -149,15 +149,12 @@ func (s *server) replacements() []replacement {
 
 // networks returns a list for mynetworks, which has IPv6 addresses in brackets.
 func networks(list []netip.Prefix) string {
-	var text []string
-	for _, p := range list {
+	return lists.Join(list, " ", func(p netip.Prefix) string {
 		if p.Addr().Is6() {
-			text = append(text, fmt.Sprintf("[%s]/%d", p.Addr(), p.Bits()))
-		} else {
-			text = append(text, p.String())
+			return fmt.Sprintf("[%s]/%d", p.Addr(), p.Bits())
 		}
-	}
-	return strings.Join(text, " ")
+		return p.String()
+	})
 }
 
 // alike reports whether the server is one of several on this machine, at loopback addresses. In

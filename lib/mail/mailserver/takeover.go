@@ -3,6 +3,7 @@ package mailserver
 import (
 	"bytes"
 	"context"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -126,9 +127,7 @@ func DropDelivered(ctx context.Context, root, mailboxes string) error {
 	}
 	keep, delivered := map[string]bool{}, ""
 	for _, ids := range pending {
-		for id := range ids {
-			keep[id] = true
-		}
+		maps.Copy(keep, ids)
 	}
 	for _, w := range list {
 		if !keep[w.ID] {

@@ -28,7 +28,7 @@ func ReadVacation(root, account string, now time.Time) (on bool, until string) {
 
 // vacationFile returns the file with the vacation notice of an account, a Sieve script (RFC 5230).
 func vacationFile(root, account string) string {
-	return filepath.Join("/", root, Mailbox(account), "vacation.sieve")
+	return filepath.Join(home(root, account), "vacation.sieve")
 }
 
 // SetVacation has an account answer each sender once a day with a text. Without one, it ends that. until is the
