@@ -184,8 +184,7 @@ func (e *Engine) Sessions(ctx context.Context) ([]lb.Sessions, error) {
 		}
 		return nil
 	})
-	list := slices.Collect(maps.Values(counts))
-	slices.SortFunc(list, func(a, b lb.Sessions) int {
+	list := slices.SortedFunc(maps.Values(counts), func(a, b lb.Sessions) int {
 		return cmp.Or(a.Key.Compare(b.Key), a.Addr.Compare(b.Addr))
 	})
 	return list, err
