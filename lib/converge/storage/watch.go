@@ -61,9 +61,8 @@ func NewWatcher(prober *Prober, mounts func(ctx context.Context) ([]Mount, error
 
 // Health returns the health of the mounts, in the order of the profile.
 func (w *Watcher) Health() []converge.MountHealth {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return slices.Clone(w.health)
+	health, _ := w.Checked()
+	return health
 }
 
 // Changed receives when Health has changed.
