@@ -14,6 +14,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
 
@@ -151,6 +152,22 @@ type reloads struct {
 	restartDovecot, restartPostfix bool
 }
 
+// replaceConfig replaces dovecot.conf, but only after Dovecot has accepted the new text.
+func (s *server) replaceConfig(ctx context.Context, text string) error {
+	next, err := atomicfile.Create(s.config(), 0o644) // It is in the same directory, so relative includes work.
+	if err != nil {
+		return err
+	}
+	defer next.Close()
+	if _, err := next.Write([]byte(text)); err != nil {
+		return err
+	}
+	if _, err := command.Output(ctx, "doveconf", "-n", "-c", next.Name()); err != nil {
+		return errors.New(strings.ReplaceAll(fault.Message(err), next.Name(), s.config()))
+	}
+	return next.Commit()
+}
+
 // configure writes Dovecot's configuration and sets the Postfix parameters that differ. If Dovecot rejects the new
 // configuration, the former one stays.
 func (s *server) configure(ctx context.Context, d *mail.Directory) (need reloads, err error) {
@@ -162,13 +179,7 @@ func (s *server) configure(ctx context.Context, d *mail.Directory) (need reloads
 		// A reload neither adds protocols nor restarts anvil, which has the client limit.
 		need.dovecot = true
 		need.restartDovecot = setting(string(was), "protocols") != setting(text, "protocols") || setting(string(was), "default_client_limit") != setting(text, "default_client_limit")
-		if err := atomicfile.Write(s.config(), []byte(text), 0o644); err != nil {
-			return need, err
-		}
-		if _, err := command.Output(ctx, "doveconf", "-n", "-c", s.config()); err != nil {
-			if was != nil {
-				err = errors.Join(err, atomicfile.Write(s.config(), was, 0o644))
-			}
+		if err := s.replaceConfig(ctx, text); err != nil {
 			return need, err
 		}
 		// A reload keeps the socket of Dovecot's own login penalty under its old name, see dovecotConf.
