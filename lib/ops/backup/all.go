@@ -35,6 +35,12 @@ func (r *Recovery) All(mail bool) (err error) {
 		}
 		failed = append(failed, r.restoreSites(lost)...)
 	}
+	for i, err := range failed {
+		if errors.Is(err, errDamaged) { // The rest is back, so another run would find nothing missing.
+			failed[i] = fault.Hint(err, "repair the repository: iwx-backup verify\n"+
+				"get those files from an older snapshot: iwx-backup restore SITE --path PATH --at TIME")
+		}
+	}
 	if r.ctx.Err() != nil {
 		return r.ctx.Err()
 	}
@@ -107,8 +113,9 @@ func (r *Recovery) restoreBatch(batch []*site.Site) (failed fault.List) {
 			groups[key] = append(groups[key], c)
 		}
 	}
-	for _, key := range keys {
-		copies := groups[key]
+	runs := lists.Map(keys, func(key string) []snapshot.Copy { return groups[key] })
+	for i := 0; i < len(runs); i++ {
+		copies := runs[i]
 		parent, err := r.homes.MakeParent(siteAt[copies[0].Path])
 		if err != nil {
 			return append(failed, err)
@@ -123,6 +130,10 @@ func (r *Recovery) restoreBatch(batch []*site.Site) (failed fault.List) {
 			}
 			return nil
 		}, copies...)
+		if errors.Is(err, errNoSpace) && len(copies) > 1 { // Some of them may fit.
+			runs = slices.AppendSeq(runs, slices.Chunk(copies, 1))
+			continue
+		}
 		failed.Add(err)
 	}
 	return failed

@@ -242,6 +242,8 @@ func (r *Recovery) printPlan(c snapshot.Copy, to string) error {
 // errDamaged is wrapped by the error about files that a restore had to leave out.
 var errDamaged = errors.New("the repository is damaged")
 
+var errNoSpace = errors.New("not enough space")
+
 // staged is the result of extracting copies from a snapshot.
 type staged struct {
 	root    string // the paths of the copies are below it
@@ -280,7 +282,7 @@ func (r *Recovery) restore(near string, place func(staged) error, copies ...snap
 		return err
 	}
 	if disk.Free < uint64(size) {
-		return fault.Hint(fault.New(fault.Failed, "not enough space to restore %s: it needs %s, but the disk that holds %s has %s free", what, human.Size(size), near, human.Size(int64(disk.Free))),
+		return fault.Hint(fault.New(fault.Failed, "%w to restore %s: it needs %s, but the disk that holds %s has %s free", errNoSpace, what, human.Size(size), near, human.Size(int64(disk.Free))),
 			"free up some space: df %s", near)
 	}
 	result := staged{root: filepath.Join(stage.Dir, "files")} // restic may change the mode of its target

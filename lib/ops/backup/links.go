@@ -249,8 +249,9 @@ func (r *Recovery) noteRestored(at string, found snapshot.Copy, err error) error
 
 // restoreFollowed restores the directories in backup.follow that are missing or empty, and returns their number.
 func (r *Recovery) restoreFollowed() (n int, failed fault.List) {
+	isContent := func(name string) bool { return name != "lost+found" && !strings.HasPrefix(name, snapshot.StagePrefix) }
 	for _, dir := range r.Config.Backup.Follow {
-		if names, _ := site.FileNames(r.onDisk(dir)); slices.ContainsFunc(names, func(name string) bool { return name != "lost+found" }) {
+		if names, _ := site.FileNames(r.onDisk(dir)); slices.ContainsFunc(names, isContent) {
 			continue
 		}
 		if err := r.open(); err != nil {
@@ -268,7 +269,7 @@ func (r *Recovery) restoreFollowed() (n int, failed fault.List) {
 		failed.Add(atomicfile.MkdirAll(r.onDisk(dir), 0o755))
 		failed.Add(r.restore(r.onDisk(dir), func(stage staged) error { // It may be a mount point, so its entries move.
 			names, err := site.FileNames(stage.path(dir))
-			for _, name := range slices.DeleteFunc(names, func(name string) bool { return name == "lost+found" }) {
+			for _, name := range lists.Filter(names, isContent) {
 				err = errors.Join(err, atomicfile.RenameNew(stage.path(dir, name), r.onDisk(dir, name)))
 			}
 			if info, statErr := os.Stat(stage.path(dir)); err == nil && statErr == nil {
