@@ -93,11 +93,7 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	for _, note := range ch.zoneNotes {
 		e.Notef("%s", note)
 	}
-	if e.Web != nil { // Its reload succeeds if it does not run.
-		if why, _ := e.Web.WhyStopped(ctx); why != "" {
-			warnings = append(warnings, "on this server, "+why)
-		}
-	}
+	e.warnIfStopped(ctx)
 	e.WarnAll(slices.Concat(ch.Warnings, warnings, sessionWarnings))
 	return op, errors.Join(e.dropRemoved(ctx, drops), e.applier.pruneCertificates(ctx))
 }

@@ -130,6 +130,16 @@ func (e *Editor) AwaitReload(ctx context.Context) error {
 	return e.applier.reload(ctx, desired.UntilLoaded)
 }
 
+// warnIfStopped warns if the web server should be running and is not. A reload succeeds in that case.
+func (e *Editor) warnIfStopped(ctx context.Context) {
+	if e.Web == nil {
+		return
+	}
+	if why, _ := e.Web.WhyStopped(ctx); why != "" {
+		e.Warnf("on this server, %s", why)
+	}
+}
+
 // Baseline returns every node, present and future.
 func Baseline() queue.Targets { return queue.Targets{Scope: queue.ScopeBaseline} }
 

@@ -78,6 +78,9 @@ func (e *Editor) Repair(ctx context.Context, homes bool) error {
 	if err := e.applier.reload(ctx, desired.UntilLoaded); err != nil {
 		return err
 	}
+	if homes { // A restore first repairs without them.
+		e.warnIfStopped(ctx)
+	}
 
 	// Create the Redis users of all sites again. Revoke their former passwords, unless a node is behind and
 	// may still use them.
