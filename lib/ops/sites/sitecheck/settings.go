@@ -14,14 +14,20 @@ import (
 	"iwx/lib/nodestatus"
 	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/sites/render"
+	"iwx/lib/site"
+	"iwx/lib/site/phpfpm/sessions"
+	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
 
-// AddSettings adds what only the manager knows of its sites: templates that have changed since, certificates, and rules
-// that its web server ignores. With a domain, it looks only at that site.
+// AddSettings adds what only the manager knows of its sites: templates that have changed since, certificates, Redis
+// logins, and rules that its web server ignores. With a domain, it looks only at that site.
 func (a *Answer) AddSettings(ctx context.Context, server *local.Server, domain string) error {
+	if err := a.checkSessions(ctx, server, domain); err != nil {
+		a.Report.Add(site.Drift{Description: fault.Message(err), NotFixedBySync: true})
+	}
 	templates, err := outdatedTemplates(ctx, server, domain)
 	if err != nil {
 		return err
@@ -42,6 +48,20 @@ func (a *Answer) AddSettings(ctx context.Context, server *local.Server, domain s
 	rules, err := checkRules(ctx, server, domain)
 	a.settings = slices.Concat(templates, certificates, strays, dnsops.Conditions(records), rules)
 	return err
+}
+
+// checkSessions reports the sites that cannot log in to Redis. With a domain, it checks only that site.
+func (a *Answer) checkSessions(ctx context.Context, server *local.Server, domain string) error {
+	redis, err := render.Redis(ctx, server)
+	if redis == nil {
+		return err
+	}
+	here, err := server.Store.SitesHere(ctx)
+	if err != nil {
+		return err
+	}
+	specs := lists.Filter(state.Specs(here), func(s site.Spec) bool { return domain == "" || s.Domain == domain })
+	return sessions.Check(ctx, redis, specs, a.Report)
 }
 
 // strayNames returns a note if zones send www to the cluster for sites with a certificate that do not have that name.

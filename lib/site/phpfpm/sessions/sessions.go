@@ -4,6 +4,7 @@ package sessions
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 
@@ -22,11 +23,7 @@ func SetUsers(ctx context.Context, r *phpfpm.Redis, specs []site.Spec, keeps fun
 	commandOf := map[string]int{} // One command sets all passwords of a user, whose sites can have different ones.
 	for i := range specs {
 		s, name := &specs[i], phpfpm.RedisUser(&specs[i].Site)
-		// Take the password from the site's pool: it follows the last = in session.save_path, see Redis.SavePath.
-		// It is empty if Redis does not keep the site's sessions.
-		_, settings, _ := strings.Cut(s.Pool, "\nphp_value[session.save_handler] = redis\n")
-		path, _, _ := strings.Cut(settings, "\"\n")
-		password := path[strings.LastIndexByte(path, '=')+1:]
+		password := passwordOf(s)
 		switch at, seen := commandOf[name]; {
 		case s.Deleted: // it may have had sessions in Redis before
 			commands = append(commands, []any{"DELUSER", name})
@@ -47,15 +44,17 @@ func SetUsers(ctx context.Context, r *phpfpm.Redis, specs []site.Spec, keeps fun
 	if commands == nil {
 		return nil
 	}
-	const limit = 5 * time.Second // of each answer
-	conn, err := redis.DialContext(ctx, "tcp", r.Address, redis.DialUsername(r.User), redis.DialPassword(r.Password),
-		redis.DialConnectTimeout(limit), redis.DialReadTimeout(limit), redis.DialWriteTimeout(limit))
+	conn, err := dial(ctx, r)
 	if err != nil {
-		return fault.New(fault.Failed, "Redis at %s: %w", r.Address, err)
+		return err
 	}
 	defer conn.Close()
 	for _, command := range commands {
-		if _, err := redis.DoContext(conn, ctx, "ACL", command...); err != nil {
+		_, err := redis.DoContext(conn, ctx, "ACL", command...)
+		if err == nil && command[0] == "DELUSER" {
+			err = deleteSessions(ctx, conn, command[1].(string))
+		}
+		if err != nil {
 			return fault.New(fault.Failed, "Redis at %s: user %s: %w", r.Address, command[1], err)
 		}
 	}
@@ -68,4 +67,60 @@ func SetUsers(ctx context.Context, r *phpfpm.Redis, specs []site.Spec, keeps fun
 		return fault.Hint(fault.New(fault.Failed, "Redis at %s would lose the site users when it restarts: %w", r.Address, err), "set aclfile in redis.conf")
 	}
 	return nil
+}
+
+// deleteSessions deletes the sessions of a user, so that the next customer with that name cannot read them.
+func deleteSessions(ctx context.Context, conn redis.Conn, user string) error {
+	for cursor := "0"; ; {
+		var keys []any
+		page, err := redis.Values(redis.DoContext(conn, ctx, "SCAN", cursor, "MATCH", user+":*", "COUNT", 10000))
+		if err == nil {
+			_, err = redis.Scan(page, &cursor, &keys)
+		}
+		if err == nil && len(keys) > 0 {
+			_, err = redis.DoContext(conn, ctx, "UNLINK", keys...)
+		}
+		if err != nil && strings.HasPrefix(err.Error(), "NOPERM") {
+			return nil // A login that may only manage users has to let their sessions expire.
+		}
+		if err != nil || cursor == "0" {
+			return err
+		}
+	}
+}
+
+// Check logs in as each site does, and reports those that Redis refuses.
+func Check(ctx context.Context, r *phpfpm.Redis, specs []site.Spec, report *site.Report) error {
+	conn, err := dial(ctx, r)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	for _, s := range specs {
+		if s.Suspended || s.Deleted || passwordOf(&s) == "" {
+			continue
+		}
+		_, err := redis.DoContext(conn, ctx, "AUTH", phpfpm.RedisUser(&s.Site), passwordOf(&s))
+		if errors.As(err, new(redis.Error)) {
+			report.Add(site.Drift{Domain: s.Domain, Description: "Redis refuses its login, so PHP cannot start sessions"})
+		} else if err != nil {
+			return fault.Wrap(err, "Redis at %s", r.Address)
+		}
+	}
+	return nil
+}
+
+// passwordOf returns the password in a site's pool, or "" if Redis does not keep its sessions. It follows the last = in
+// session.save_path; see Redis.SavePath.
+func passwordOf(s *site.Spec) string {
+	_, settings, _ := strings.Cut(s.Pool, "\nphp_value[session.save_handler] = redis\n")
+	path, _, _ := strings.Cut(settings, "\"\n")
+	return path[strings.LastIndexByte(path, '=')+1:]
+}
+
+func dial(ctx context.Context, r *phpfpm.Redis) (redis.Conn, error) {
+	const limit = 5 * time.Second // of each answer
+	conn, err := redis.DialContext(ctx, "tcp", r.Address, redis.DialUsername(r.User), redis.DialPassword(r.Password),
+		redis.DialConnectTimeout(limit), redis.DialReadTimeout(limit), redis.DialWriteTimeout(limit))
+	return conn, fault.Wrap(err, "Redis at %s", r.Address)
 }
