@@ -7,7 +7,6 @@ import (
 	"os"
 	"path"
 	"slices"
-	"sync"
 	"syscall"
 
 	"iwx/lib/archive"
@@ -49,20 +48,16 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 	}
 	// The export reports its progress from another goroutine, so a step has to be open for as long as that runs.
 	defer m.server.AnnounceIfSlow("copy site " + original.Domain)()
-	var exporting sync.WaitGroup
 	var skipped []string
-	var exportErr error
-	exporting.Go(func() {
+	exported := panics.Start(func() (err error) {
 		defer to.Close()
-		exportErr = panics.Catch(func() (err error) {
-			skipped, err = e.Write(to, "")
-			return err
-		})
+		skipped, err = e.Write(to, "")
+		return err
 	})
 	r.prepare = func(r *run) error { return r.makeCopy(e, domain, id) }
 	result, err := m.importFrom(fmt.Sprintf("/proc/self/fd/%d", from.Fd()), r)
 	from.Close()
-	if exporting.Wait(); exportErr != nil && !errors.Is(exportErr, syscall.EPIPE) {
+	if exportErr := <-exported; exportErr != nil && !errors.Is(exportErr, syscall.EPIPE) {
 		return nil, exportErr
 	}
 	if err == nil {
