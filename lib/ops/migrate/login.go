@@ -11,6 +11,7 @@ import (
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // logins finds the original's database logins in the files of a clone, and replaces them with the clone's.
@@ -55,12 +56,7 @@ func (l *logins) findPasswords(text []byte) map[string][]span {
 	}
 
 	// A password of which only the hash is known is found by hashing each value.
-	named := map[string]bool{}
-	for user := range l.hashes {
-		if names(user) {
-			named[user] = true
-		}
-	}
+	named := lists.Set(lists.Filter(slices.Collect(maps.Keys(l.hashes)), names))
 	if len(l.hashes) == 0 || len(named) == 0 && !likely {
 		return found
 	}

@@ -192,9 +192,7 @@ func (r *run) mergeMail() error {
 		if err == nil && here != nil && !here.IsAlias() {
 			err = r.mergeMailbox(a.Name)
 		}
-		if err != nil {
-			failed.Add(fault.Errorf("mailbox %s: %w", a.Name, err))
-		}
+		failed.Add(fault.Wrap(err, "mailbox %s", a.Name))
 	}
 	return failed.Join()
 }
