@@ -48,10 +48,7 @@ const optionalTLS = "skip-ssl-verify-server-cert"
 // A client certificate is left out: it belongs to the administrator.
 func tlsOptions(file string) (options []string) {
 	setting := regexp.MustCompile(`(?m)^[ \t]*((?:loose[-_])?(?:skip[-_]|disable[-_])?ssl(?:[-_](?:ca|capath|fp|verify[-_]server[-_]cert))?)[ \t]*(?:=[ \t]*["']?([^"'#\r\n]*?)["']?)?[ \t]*(?:#.*)?\r?$`)
-	for _, m := range setting.FindAllStringSubmatch(file, -1) {
-		options = append(options, strings.TrimSuffix("--"+m[1]+"="+m[2], "="))
-	}
-	return options
+	return lists.Map(setting.FindAllStringSubmatch(file, -1), func(m []string) string { return strings.TrimSuffix("--"+m[1]+"="+m[2], "=") })
 }
 
 // options returns the arguments with which the administrator connects.

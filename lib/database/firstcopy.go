@@ -194,15 +194,12 @@ func (s *Server) programParts(ctx context.Context, list []schema, broken map[str
 	if err != nil {
 		return nil, err
 	}
-	collations := map[string]string{}
-	for _, d := range list {
-		collations[d.Name] = d.Collation
-	}
+	schemas := lists.ByKey(list, func(d schema) string { return d.Name })
 	var programs [][]string
 	shows := []string{"SET character_set_results = binary, sql_mode = '', sql_quote_show_create = 1"}
 	for _, row := range rows {
 		f := columns(row)
-		if collations[f[0]] == "" || f[1] == viewKind && slices.Contains(broken[f[0]], f[2]) {
+		if schemas[f[0]].Collation == "" || f[1] == viewKind && slices.Contains(broken[f[0]], f[2]) {
 			continue
 		}
 		show := "SHOW CREATE " + f[1] + " " + quoteName(f[0]) + "." + quoteName(f[2])
@@ -217,7 +214,7 @@ func (s *Server) programParts(ctx context.Context, list []schema, broken map[str
 	readable, err := s.readable(ctx)
 	for i, f := range programs {
 		p := part{label: label{Database: f[0], Definer: cmp.Or(f[3], "@"), Views: f[1] == viewKind}}
-		if p.SQL = recreateProgram(object{kind: f[1], name: f[2]}, f[0], collations[f[0]], columns(rows[i])); p.Views {
+		if p.SQL = recreateProgram(object{kind: f[1], name: f[2]}, f[0], schemas[f[0]].Collation, columns(rows[i])); p.Views {
 			p.Readable = readable[p.Definer]
 		}
 		parts = append(parts, p)
