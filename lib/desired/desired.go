@@ -221,15 +221,10 @@ func LoadTraffic(ctx context.Context, s *local.Server, nodes []cluster.Node) (*C
 	if err != nil {
 		return nil, err
 	}
-	networks := map[string]*host.Network{}
-	for i := range registrations {
-		networks[registrations[i].ID] = registrations[i].Network
-	}
-	var members []cluster.Registration
-	for i := range nodes {
-		n := &nodes[i]
-		members = append(members, cluster.Registration{ID: n.ID, Name: n.Name, Membership: n.Membership, Address: n.Address, FormerAddr: n.FormerAddr, Network: networks[n.ID]})
-	}
+	registered := lists.ByKey(registrations, func(r cluster.Registration) string { return r.ID })
+	members := lists.Map(nodes, func(n cluster.Node) cluster.Registration {
+		return cluster.Registration{ID: n.ID, Name: n.Name, Membership: n.Membership, Address: n.Address, FormerAddr: n.FormerAddr, Network: registered[n.ID].Network}
+	})
 	return load(ctx, s, members)
 }
 

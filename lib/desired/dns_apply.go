@@ -1,6 +1,7 @@
 package desired
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -267,9 +268,7 @@ func (a secondaryApplier) begin(item converge.Item) (*bind.Server, *bind.Seconda
 	if err := item.Decode(&want); err != nil {
 		return nil, nil, err
 	}
-	if want.Key.Name == "" { // it is from a manager of an earlier version
-		want.Key.Name = bind.KeyName
-	}
+	want.Key.Name = cmp.Or(want.Key.Name, bind.KeyName) // A manager of an earlier version sends no name.
 	b, err := NameServer(a.server, a.now)
 	return b, &want, err
 }

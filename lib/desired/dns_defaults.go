@@ -1,6 +1,7 @@
 package desired
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 	"path/filepath"
@@ -92,10 +93,7 @@ func (c *Cluster) Servers() []dns.Host {
 // ownAddress returns the manager's own address, or the quorum IP in a cluster that an earlier version set
 // up.
 func (c *Cluster) ownAddress() netip.Addr {
-	if c.Identity.Address.IsValid() {
-		return c.Identity.Address
-	}
-	return c.Identity.Manager.Addr()
+	return cmp.Or(c.Identity.Address, c.Identity.Manager.Addr())
 }
 
 // reachedAt returns the addresses at which clients reach the services: their virtual IPs, else all

@@ -29,6 +29,7 @@ import (
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // Inspector checks whether the sites on a server are as they were set up. It changes nothing.
@@ -243,10 +244,7 @@ func (i *Inspector) webs(ctx context.Context, r *site.Report, here []state.SiteH
 	if len(here) == 0 {
 		return nil, i.leftovers(r, vhost.Find(i.Server.Root), nil)
 	}
-	var servers []*vhost.Server
-	for _, name := range slices.Sorted(maps.Keys(webs)) {
-		servers = append(servers, webs[name])
-	}
+	servers := lists.Map(slices.Sorted(maps.Keys(webs)), func(name string) *vhost.Server { return webs[name] })
 	return webs, i.leftovers(r, servers, known)
 }
 
