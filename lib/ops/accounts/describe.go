@@ -94,11 +94,9 @@ func (c *Catalog) addDomains(ctx context.Context) error {
 // Adopt returns a copy of a description that also has the present zones and mail of some domains, whoever owns them.
 // The Executor decides whether the account may take them.
 func (c *Catalog) Adopt(a *archive.Account, domains []string) *archive.Account {
-	with, wanted := *a, lists.Set(domains)
-	for _, name := range a.Domains() {
-		delete(wanted, name)
-	}
-	for _, name := range slices.Sorted(maps.Keys(wanted)) {
+	with, has := *a, lists.Set(a.Domains())
+	wanted := lists.Filter(domains, func(name string) bool { return !has[name] })
+	for _, name := range lists.Unique(wanted) {
 		other := *c.OwnerOf(name)
 		other.KeepDomains(func(domain string) bool { return domain == name })
 		with.Zones, with.MailDomains = slices.Concat(with.Zones, other.Zones), slices.Concat(with.MailDomains, other.MailDomains)

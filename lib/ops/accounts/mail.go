@@ -70,13 +70,11 @@ func (x *Executor) addMail() (err error) {
 
 // checkTargets fails if the change would make mail bounce or loop, or let a mailbox send as another customer.
 func (x *Executor) checkTargets(domains []mail.HostedDomain, present []mail.Address) error {
-	ch, isLocal, byName := x.Sites.Change, map[string]bool{}, map[string]mail.Address{}
+	ch, isLocal := x.Sites.Change, map[string]bool{}
 	for _, d := range slices.Concat(domains, ch.MailDomains) {
 		isLocal[d.Name] = !d.SendOnly
 	}
-	for _, a := range slices.Concat(present, ch.Addresses, ch.ChangedAddresses) {
-		byName[a.Name] = a
-	}
+	byName := lists.ByKey(slices.Concat(present, ch.Addresses, ch.ChangedAddresses), func(a mail.Address) string { return a.Name })
 	for _, name := range ch.DeletedMail {
 		delete(byName, name)
 	}
