@@ -12,6 +12,7 @@ import (
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Conditions returns the conditions of load balancing on this manager, for alerts and metrics: those of the
@@ -41,11 +42,7 @@ func Summary(report *lb.Report, pools []condition.Condition, members []Member) (
 	if report.Error != "" {
 		list = append(list, condition.Condition{Kind: condition.KindEngine, Item: report.Engine, State: "differs", Severity: condition.Failed, Detail: report.Error})
 	}
-	list = append(list, pools...)
-	for _, m := range members {
-		list = append(list, m.Condition())
-	}
-	return list
+	return slices.Concat(list, pools, lists.Map(members, Member.Condition))
 }
 
 // Report returns the daemon's report. If the daemon does not run, the report is made

@@ -1,6 +1,7 @@
 package balancer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -151,10 +152,7 @@ func Converge(ctx context.Context, b *client.Balancing, apply bool) ([]lb.Operat
 	engine := Engines(b.Server)[b.Setup.Engine]
 	if engine == nil {
 		_, err := lb.AbilityOf(b.Setup.Engine)
-		if err == nil {
-			err = fault.New(fault.Failed, "engine %s cannot be used on this server", b.Setup.Engine)
-		}
-		return nil, err
+		return nil, cmp.Or(err, fault.New(fault.Failed, "engine %s cannot be used on this server", b.Setup.Engine))
 	}
 	view, err := savedView(ctx, b)
 	if err != nil {
