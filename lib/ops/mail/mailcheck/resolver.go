@@ -68,10 +68,7 @@ func (r resolver) addresses(ctx context.Context, name string) (list []netip.Addr
 // mx returns the names of the servers that take mail for a domain.
 func (r resolver) mx(ctx context.Context, domain string) (names []string, err error) {
 	list, err := lookUp(ctx, domain+".", r.LookupMX)
-	for _, mx := range list {
-		names = append(names, strings.TrimSuffix(strings.ToLower(mx.Host), "."))
-	}
-	return names, err
+	return lists.Map(list, func(mx *net.MX) string { return strings.TrimSuffix(strings.ToLower(mx.Host), ".") }), err
 }
 
 // txt returns the TXT records of a name that begin with prefix, in any case.
@@ -83,10 +80,7 @@ func (r resolver) txt(ctx context.Context, name, prefix string) ([]string, error
 // reverseNames returns the reverse names of an address.
 func (r resolver) reverseNames(ctx context.Context, addr netip.Addr) ([]string, error) {
 	list, err := lookUp(ctx, addr.String(), r.LookupAddr)
-	for i := range list {
-		list[i] = strings.TrimSuffix(list[i], ".")
-	}
-	return list, err
+	return lists.Map(list, func(name string) string { return strings.TrimSuffix(name, ".") }), err
 }
 
 // leadsHere reports whether one of a domain's mail servers is this cluster.
