@@ -3,7 +3,6 @@ package maintenance
 import (
 	"context"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -90,9 +89,8 @@ const bootID = "/proc/sys/kernel/random/boot_id"
 func needed(root string) bool {
 	var uptime unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &uptime)
-	_, err := os.Stat(filepath.Join("/", root, "run/reboot-required"))
 	kernels, _ := filepath.Glob(filepath.Join("/", root, "boot/vmlinuz-*"))
-	return err == nil || slices.ContainsFunc(kernels, func(name string) bool {
+	return atomicfile.Exists(filepath.Join("/", root, "run/reboot-required")) || slices.ContainsFunc(kernels, func(name string) bool {
 		var stat unix.Stat_t
 		return unix.Lstat(name, &stat) == nil && wait.FileAge(time.Unix(stat.Ctim.Unix())) < time.Duration(uptime.Nano())
 	})
