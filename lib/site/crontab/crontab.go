@@ -81,9 +81,7 @@ func parse(name, text string, check func(line string, parsed any) error) (*Table
 	}
 	t := &Table{}
 	var errs []error
-	n := 0
-	for line := range strings.Lines(text) {
-		n++
+	for i, line := range strings.Split(text, "\n") {
 		line = strings.TrimSpace(line)
 		if line == "" || line[0] == '#' {
 			continue
@@ -95,7 +93,7 @@ func parse(name, text string, check func(line string, parsed any) error) (*Table
 			err = badCharacter
 		}
 		if err != nil {
-			errs = append(errs, fault.New(fault.Usage, "%s:%d: %w", name, n, err))
+			errs = append(errs, fault.New(fault.Usage, "%s:%d: %w", name, i+1, err))
 			continue
 		}
 		t.lines = append(t.lines, parsed)

@@ -1,7 +1,6 @@
 package feature
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"net/netip"
@@ -87,12 +86,10 @@ func checkUnconfigured(sys string, addr netip.Addr) error {
 			if err != nil {
 				continue // a directory
 			}
-			number := 0
-			for line := range bytes.Lines(text) {
-				number++
-				plain, _, _ := strings.Cut(string(line), "#")
+			for i, line := range strings.Split(string(text), "\n") {
+				plain, _, _ := strings.Cut(line, "#")
 				if mentions(plain, addr) {
-					lines = append(lines, fmt.Sprintf("remove it from %s, line %d: %s", file, number, strings.TrimSpace(plain)))
+					lines = append(lines, fmt.Sprintf("remove it from %s, line %d: %s", file, i+1, strings.TrimSpace(plain)))
 				}
 			}
 		}
