@@ -2,12 +2,13 @@ package setup
 
 import (
 	"errors"
-	"maps"
 	"reflect"
 	"slices"
 	"strings"
 
 	"iwx/lib/local"
+	"iwx/lib/site"
+	"iwx/lib/state"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
@@ -151,13 +152,8 @@ func (here *Host) applyTemplates() error {
 	if err != nil {
 		return err
 	}
-	templates := map[string]bool{}
-	for i := range sites {
-		if s := &sites[i]; !s.Deleted {
-			templates[s.Template] = true
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(templates)) {
+	templates := lists.Map(state.PresentSites(sites), func(s *site.Site) string { return s.Template })
+	for _, name := range lists.Unique(templates) {
 		done := here.AnnounceIfSlow("apply template " + name + " to its sites")
 		out, err := command.Messages(command.Tool(here.Ctx, here.Root, "iwx-site", "template", "apply", name))
 		done()
