@@ -22,6 +22,7 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
+	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/flock"
@@ -81,10 +82,8 @@ func Measure(ctx context.Context, server *local.Server, now func() time.Time, wa
 	if err != nil {
 		return err
 	}
-	users := map[string][]*site.Site{}
-	for i := range rows {
-		users[key(&rows[i].Site)] = append(users[key(&rows[i].Site)], &rows[i].Site)
-	}
+	sites := lists.Map(rows, func(row state.SiteRow) *site.Site { return &row.Site })
+	users := lists.Group(sites, key)
 	due := slices.DeleteFunc(slices.Sorted(maps.Keys(users)), func(user string) bool { return !slices.ContainsFunc(users[user], wanted) })
 	var first error
 	for some := range slices.Chunk(due, batch) {
