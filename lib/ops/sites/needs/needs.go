@@ -295,16 +295,11 @@ func (need *needs) lacks(n *cluster.Node) (modules, parts []string) {
 	if n.Status.Sites == nil {
 		return nil, nil
 	}
-	has := n.Status.Sites.Modules[need.web]
-	for _, module := range slices.Sorted(maps.Keys(need.modules)) {
-		if len(has) > 0 && !webmodule.Lists(need.syntax, has, module) {
-			modules = append(modules, module)
-		}
+	if has := n.Status.Sites.Modules[need.web]; len(has) > 0 {
+		modules = lists.Filter(slices.Sorted(maps.Keys(need.modules)), func(module string) bool { return !webmodule.Lists(need.syntax, has, module) })
 	}
-	for _, part := range slices.Sorted(maps.Keys(need.fpm)) {
-		if len(n.Status.Sites.PHP) > 0 && !hasPHP(n, part) {
-			parts = append(parts, part)
-		}
+	if len(n.Status.Sites.PHP) > 0 {
+		parts = lists.Filter(slices.Sorted(maps.Keys(need.fpm)), func(part string) bool { return !hasPHP(n, part) })
 	}
 	return modules, parts
 }
