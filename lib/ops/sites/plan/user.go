@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"iwx/lib/site/account"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // userFor chooses the user name for a domain: the one that the domain had before, or else one derived from
@@ -144,20 +146,12 @@ func (p *Plan) readHomeOwners() error {
 // freeIDs frees the ids of deleted sites that no file on the shares has any more.
 func (p *Plan) freeIDs() error {
 	defer p.editor.AnnounceIfSlow("search the shares for files of deleted sites")()
-	shares := p.editor.Config.Storage.Paths()
-	for i := range shares {
-		shares[i] = filepath.Join(p.editor.Root, shares[i])
-	}
+	shares := lists.Map(p.editor.Config.Storage.Paths(), func(share string) string { return filepath.Join(p.editor.Root, share) })
 	owners, err := account.Owners(p.ctx, shares, p.uids)
 	if err != nil {
 		return err
 	}
-	var free []uint32
-	for id := range p.former {
-		if !owners[id] {
-			free = append(free, id)
-		}
-	}
+	free := lists.Filter(slices.Collect(maps.Keys(p.former)), func(id uint32) bool { return !owners[id] })
 	if err := p.editor.Store.FreeUIDs(p.ctx, free); err != nil {
 		return err
 	}
