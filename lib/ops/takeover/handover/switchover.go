@@ -34,6 +34,7 @@ import (
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
@@ -211,13 +212,8 @@ func (r *Role) writeBackup(ctx context.Context, file string, patience time.Durat
 		if err == nil || backup.ProcessState.ExitCode() == int(fault.Busy) && took() < patience {
 			return err == nil, nil
 		}
-		var causes []string
-		for line := range strings.Lines(messages) {
-			if cause, is := strings.CutPrefix(line, "iwx-cluster-setup: "); is {
-				causes = append(causes, strings.TrimSpace(cause))
-			}
-		}
-		return true, errors.New(cmp.Or(strings.Join(causes, "; "), err.Error()))
+		causes := lists.CutPrefix(strings.Split(messages, "\n"), "iwx-cluster-setup: ")
+		return true, errors.New(cmp.Or(lists.Join(causes, "; ", strings.TrimSpace), err.Error()))
 	})
 	return fault.Hint(fault.Wrap(err, "iwx-cluster-setup backup"), "on the manager: iwx-cluster-setup status; df -h %s", r.Server.Lib)
 }
