@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"iwx/lib/cluster"
 	"iwx/lib/condition"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
@@ -14,6 +15,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/reserve"
 )
 
@@ -59,8 +61,5 @@ func AlertRelays(ctx context.Context, s *local.Server) (names []string) {
 		return nil
 	}
 	nodes, _, _ := nodestatus.Nodes(ctx, s) // The alert is sent from here in any case.
-	for i := range nodes[:min(len(nodes), 3)] {
-		names = append(names, nodes[i].Name)
-	}
-	return names
+	return lists.Map(nodes[:min(len(nodes), 3)], func(n cluster.Node) string { return n.Name })
 }

@@ -52,9 +52,7 @@ func New(ctx context.Context, editor *sites.Editor, domains []string, o Options)
 
 // choose makes a candidate of each virtual host, and chooses those that serve the domains; all without domains.
 func (i *Importer) choose(domains []string) error {
-	for _, f := range i.Existing.Websites {
-		i.all = append(i.all, &Candidate{Website: f})
-	}
+	i.all = lists.Map(i.Existing.Websites, func(f webconf.Website) *Candidate { return &Candidate{Website: f} })
 	if len(domains) == 0 {
 		i.Chosen = i.all
 	}
