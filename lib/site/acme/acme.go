@@ -25,6 +25,7 @@ import (
 	"github.com/go-acme/lego/v5/registration"
 
 	"iwx/lib/site/certorder"
+	"iwx/lib/sys/lists"
 )
 
 // Agent carries out the order of one conversation.
@@ -82,11 +83,9 @@ func (a *Agent) blame(problem *legoacme.ProblemDetails) {
 		}
 	}
 	r.Error, r.Down = "the certificate authority refused: "+problem.Detail, problem.HTTPStatus >= http.StatusInternalServerError
-	for _, name := range a.names {
-		if slices.ContainsFunc(words(problem.Detail), func(w string) bool { return strings.HasSuffix("."+name, "."+w) }) {
-			r.About = append(r.About, name)
-		}
-	}
+	r.About = lists.Filter(a.names, func(name string) bool {
+		return slices.ContainsFunc(words(problem.Detail), func(w string) bool { return strings.HasSuffix("."+name, "."+w) })
+	})
 	if problem.RetryAfter > 0 {
 		r.Retry = a.Now().Add(problem.RetryAfter)
 	}

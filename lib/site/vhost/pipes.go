@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/process"
 )
 
@@ -58,10 +59,7 @@ func workersOf(main int) (pids []string, err error) {
 		return strings.Fields(string(text)), nil
 	}
 	children, err := process.Children(main) // a kernel without CONFIG_PROC_CHILDREN
-	for _, child := range children {
-		pids = append(pids, strconv.Itoa(child.PID))
-	}
-	return pids, err
+	return lists.Map(children, func(child process.Process) string { return strconv.Itoa(child.PID) }), err
 }
 
 // openedPath returns the absolute path that a thread is opening with openat(2) right now, or "". thread is

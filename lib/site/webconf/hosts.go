@@ -74,9 +74,7 @@ func Read(from Source) (*Served, error) {
 		}
 		b.findObstacles(served.shared)
 	}
-	for _, group := range groupByName(blocks) {
-		served.Websites = append(served.Websites, group.found())
-	}
+	served.Websites = lists.Map(groupByName(blocks), group.found)
 	return served, nil
 }
 

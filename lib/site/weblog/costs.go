@@ -14,6 +14,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // CostService is the name of ReadCosts in the servers' channels.
@@ -126,10 +127,7 @@ func dearest(table map[string]*Cost, n int) (list []Cost) {
 	sorted := slices.SortedFunc(maps.Values(table), func(a, b *Cost) int {
 		return cmp.Or(cmp.Compare(b.Millis, a.Millis), cmp.Compare(b.Requests, a.Requests), cmp.Compare(a.Value, b.Value))
 	})
-	for _, c := range sorted[:min(n, len(sorted))] {
-		list = append(list, *c)
-	}
-	return list
+	return lists.Map(sorted[:min(n, len(sorted))], func(c *Cost) Cost { return *c })
 }
 
 // SumCosts adds up the costs of several servers, and returns the n highest of each kind, and the total.

@@ -189,10 +189,8 @@ func Names(syntax, listing string) (names []string) {
 	if syntax == "nginx" {
 		pattern = `--with-(\w+)_module\b`
 	}
-	for _, found := range regexp.MustCompile(pattern).FindAllStringSubmatch(listing, -1) {
-		names = append(names, found[1])
-	}
-	return lists.Unique(names)
+	matches := regexp.MustCompile(pattern).FindAllStringSubmatch(listing, -1)
+	return lists.Unique(lists.Map(matches, func(m []string) string { return m[1] }))
 }
 
 // Lists reports whether a server has a module, given the result of Names. For Apache, a version may follow
