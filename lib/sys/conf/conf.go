@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // Config is the whole settings file. A zero Config is not usable: take one from
@@ -287,8 +288,5 @@ func WebServers() []string { return append(host.WebServers(), "none") }
 
 // Names returns the fixed names of the name servers, without final dots.
 func (d DNS) Names() (names []string) {
-	for name := range strings.FieldsSeq(d.Nameservers) {
-		names = append(names, strings.ToLower(strings.TrimSuffix(name, ".")))
-	}
-	return names
+	return lists.Map(strings.Fields(d.Nameservers), func(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) })
 }

@@ -291,9 +291,6 @@ func keyLines(text string) map[string]int {
 
 // normal writes a dotted key without quotes and spaces.
 func normal(key string) string {
-	parts := strings.Split(key, ".")
-	for i, part := range parts {
-		parts[i] = strings.Trim(strings.TrimSpace(part), `"'`)
-	}
-	return strings.Join(parts, ".")
+	unquote := func(part string) string { return strings.Trim(strings.TrimSpace(part), `"'`) }
+	return lists.Join(strings.Split(key, "."), ".", unquote)
 }
