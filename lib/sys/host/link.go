@@ -54,12 +54,8 @@ func ProbeAddress(ctx context.Context, name string, addr netip.Addr) (net.Hardwa
 		if err := l.send(to, probe); err != nil {
 			return nil, fmt.Errorf("ask who has %s on %s: %w", addr, name, err)
 		}
-		holder, err := l.answer(ctx, addr)
-		if err != nil {
-			return nil, fmt.Errorf("ask who has %s on %s: %w", addr, name, err)
-		}
-		if holder != nil {
-			return holder, nil
+		if holder, err := l.answer(ctx, addr); holder != nil || err != nil {
+			return holder, fault.Wrap(err, "ask who has %s on %s", addr, name)
 		}
 	}
 	return nil, nil

@@ -113,10 +113,9 @@ func GroupsOf(ctx context.Context, a Account) ([]uint32, error) {
 	case errors.Is(err, errNoGetent), errors.Is(err, ErrNoAccount):
 		// Use the files alone: there is no name service, or it has no initgroups.
 		u := user.User{Username: a.Name, Uid: fmt.Sprint(a.UID), Gid: fmt.Sprint(a.GID)}
-		if texts, err = u.GroupIds(); err != nil {
-			return nil, fmt.Errorf("groups of user %s: %w", a.Name, err)
-		}
-	default:
+		texts, err = u.GroupIds()
+	}
+	if err != nil {
 		return nil, fmt.Errorf("groups of user %s: %w", a.Name, err)
 	}
 	for _, text := range texts {
