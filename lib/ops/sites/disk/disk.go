@@ -85,10 +85,16 @@ func Measure(ctx context.Context, server *local.Server, now func() time.Time, wa
 	sites := lists.Map(rows, func(row state.SiteRow) *site.Site { return &row.Site })
 	users := lists.Group(sites, key)
 	due := slices.DeleteFunc(slices.Sorted(maps.Keys(users)), func(user string) bool { return !slices.ContainsFunc(users[user], wanted) })
+	owners, err := server.Store.Owners(ctx)
+	if err != nil || len(due) == 0 {
+		return err
+	}
+	domains := subdirectories(filepath.Join("/", server.Root, mailserver.Mailboxes))
+	mail := lists.Group(domains, func(dir string) string { return owners.Of(filepath.Base(dir)).User })
 	var first error
 	for some := range slices.Chunk(due, batch) {
 		at, took := now(), wait.Stopwatch()
-		results, failed := measure(ctx, server, users, some)
+		results, failed := measure(ctx, server, users, mail, some)
 		_, low := Low(server)
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -123,8 +129,8 @@ func update(server *local.Server, change func(Figures)) error {
 	return atomicfile.WriteJSON(server.DiskUsage, f)
 }
 
-// measure returns the usage of some users, without the times.
-func measure(ctx context.Context, server *local.Server, users map[string][]*site.Site, some []string) ([]Usage, error) {
+// measure returns the usage of some users, without the times. mail has the directories of each user's mail domains.
+func measure(ctx context.Context, server *local.Server, users map[string][]*site.Site, mail map[string][]string, some []string) ([]Usage, error) {
 	type parts struct{ files, databases, mail []string }
 	results, of := make([]Usage, len(some)), make([]parts, len(some))
 	var dirs, databases []string
@@ -139,13 +145,8 @@ func measure(ctx context.Context, server *local.Server, users map[string][]*site
 		}
 		for _, s := range users[user] {
 			p.databases = append(p.databases, s.DatabaseNames()...)
-			for _, name := range s.Names() {
-				if dir := filepath.Join("/", server.Root, mailserver.Mailboxes, name); isDir(dir) {
-					p.mail = append(p.mail, dir)
-				}
-			}
 		}
-		p.databases = lists.Unique(p.databases)
+		p.databases, p.mail = lists.Unique(p.databases), mail[first.User]
 		dirs, databases = slices.Concat(dirs, p.files, p.mail), append(databases, p.databases...)
 	}
 	onDisk, err := du(ctx, "--block-size=1", dirs, low)
@@ -166,17 +167,16 @@ func measure(ctx context.Context, server *local.Server, users map[string][]*site
 	return results, errors.Join(err, failed)
 }
 
-func isDir(path string) bool {
-	info, err := os.Lstat(path)
-	return err == nil && info.IsDir()
-}
-
 // usersEntries returns the paths that count in a site's directory. As with a quota, root's database dumps do not.
-func usersEntries(dir string, uid uint32) (paths []string) {
+func usersEntries(dir string, uid uint32) []string {
 	if info, err := os.Stat(dir); err == nil && info.Sys().(*syscall.Stat_t).Uid == uid { // the first release's layout
 		return []string{dir}
 	}
-	entries, _ := os.ReadDir(dir) // iwx-site check reports a missing one
+	return subdirectories(dir)
+}
+
+func subdirectories(dir string) (paths []string) {
+	entries, _ := os.ReadDir(dir) // A missing directory takes no space.
 	for _, e := range entries {
 		if e.IsDir() {
 			paths = append(paths, filepath.Join(dir, e.Name()))
