@@ -1,6 +1,7 @@
 package mailserver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -163,7 +164,7 @@ func (s *server) replaceConfig(ctx context.Context, text string) error {
 		return err
 	}
 	if _, err := command.Output(ctx, "doveconf", "-n", "-c", next.Name()); err != nil {
-		return errors.New(strings.ReplaceAll(fault.Message(err), next.Name(), s.config()))
+		return cmp.Or(ctx.Err(), errors.New(strings.ReplaceAll(fault.Message(err), next.Name(), s.config())))
 	}
 	return next.Commit()
 }

@@ -1,6 +1,7 @@
 package mailserver
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -24,6 +25,11 @@ func TestRejectedConfigurationLeavesOriginal(t *testing.T) {
 	}
 	if _, err := s.configure(t.Context(), &mail.Directory{}); err == nil || !strings.Contains(err.Error(), "doveconf") {
 		t.Fatalf("got %v, want an error from doveconf", err)
+	}
+	interrupted, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := s.configure(interrupted, &mail.Directory{}); !errors.Is(err, context.Canceled) {
+		t.Errorf("after an interrupt: %v", err)
 	}
 	info, err := os.Stat(s.config())
 	if err != nil {
