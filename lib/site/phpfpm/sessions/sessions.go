@@ -13,6 +13,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // SetUsers creates the users of the sites, with the passwords that are in their pools, and deletes those of
@@ -91,15 +92,16 @@ func deleteSessions(ctx context.Context, conn redis.Conn, user string) error {
 
 // Check logs in as each site does, and reports those that Redis refuses.
 func Check(ctx context.Context, r *phpfpm.Redis, specs []site.Spec, report *site.Report) error {
+	specs = lists.Filter(specs, func(s site.Spec) bool { return !s.Suspended && !s.Deleted && passwordOf(&s) != "" })
+	if specs == nil {
+		return nil
+	}
 	conn, err := dial(ctx, r)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 	for _, s := range specs {
-		if s.Suspended || s.Deleted || passwordOf(&s) == "" {
-			continue
-		}
 		_, err := redis.DoContext(conn, ctx, "AUTH", phpfpm.RedisUser(&s.Site), passwordOf(&s))
 		if errors.As(err, new(redis.Error)) {
 			report.Add(site.Drift{Domain: s.Domain, Description: "Redis refuses its login, so PHP cannot start sessions"})
