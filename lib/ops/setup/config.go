@@ -24,7 +24,8 @@ type Change struct {
 
 // perServer reports whether each server has its own value of a key. The manager's value of any other applies to all.
 func perServer(key string) bool {
-	return slices.Contains([]string{"log.level", "queue.retry_interval", "queue.poll_wait", "queue.history_days", "queue.history_max"}, key) || ofSited(key)
+	found, err := conf.Find(key)
+	return err == nil && found.Scope == conf.ScopeServer
 }
 
 // ofSited reports whether iwx-sited reads a key.

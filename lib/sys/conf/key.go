@@ -18,6 +18,7 @@ type Key struct {
 	Default string // as written in the file, quotes included
 	Range   string // "1..65535", "1s..24h", "debug, info, warn or error", or ""
 	Doc     string // whole sentences
+	Scope   Scope
 
 	field    reflect.Value
 	tag      reflect.StructTag
@@ -51,6 +52,7 @@ func keys(c *Config) (list []Key) {
 				}
 			default:
 				k := Key{Name: fullName, Type: "string", Default: field.Tag.Get("default"), Doc: fieldDoc, field: v, tag: field.Tag, tableDoc: doc}
+				k.Scope = Scope(field.Tag.Get("scope"))
 				switch v.Interface().(type) {
 				case int:
 					k.Type = "integer"
