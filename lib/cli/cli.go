@@ -238,6 +238,7 @@ func (t Tool) parser(g *globals, more ...kong.Option) (*kong.Kong, error) {
 		kong.Description(t.Summary),
 		kong.NoDefaultHelp(),
 		kong.Embed(g),
+		kong.PostBuild(addUniformFlags),
 
 		// Durations have days too, as in iwx.toml.
 		kong.TypeMapper(reflect.TypeFor[time.Duration](), kong.MapperFunc(func(ctx *kong.DecodeContext, target reflect.Value) error {

@@ -12,7 +12,7 @@ import (
 	"iwx/lib/sys/input"
 )
 
-// Yes is embedded by verbs that ask before they act, and by all that delete, so that scripts need not know which ask.
+// Yes is embedded by verbs that ask before they act. The other verbs that change something accept -y too, and ignore it.
 type Yes struct {
 	Yes bool `short:"y" help:"Do not ask for confirmation."`
 }

@@ -26,7 +26,7 @@ func helpText(n *kong.Node, t Tool) string {
 	}
 
 	var arguments, flags [][2]string
-	verbs := lists.Map(visibleVerbs(n), func(v *kong.Node) [2]string { return [2]string{v.Name, withoutFullStop(v.Help)} })
+	verbs := visibleVerbs(n)
 	for _, p := range n.Positional {
 		if p.Help != "" {
 			arguments = append(arguments, [2]string{strings.ToUpper(p.Name), withoutFullStop(p.Help) + defaultNote(p)})
@@ -45,7 +45,7 @@ func helpText(n *kong.Node, t Tool) string {
 		}
 		flags = append(flags, [2]string{left, withoutFullStop(f.Help) + defaultNote(f.Value)})
 	}
-	writeSection(&b, "verbs", verbs)
+	writeVerbs(&b, verbs)
 	writeSection(&b, "arguments", arguments)
 	writeSection(&b, "flags", flags)
 

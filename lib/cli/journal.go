@@ -46,7 +46,7 @@ func Concerns(ctx context.Context, domain string) {
 // reads without it.
 func isRecorded(parsed *kong.Context) bool {
 	verb := parsed.Selected()
-	if verb == nil || isDaemon(verb) || verb.Tag.Get("journal") == "no" {
+	if verb == nil || isDaemon(verb) || onlyReads(verb) {
 		return false
 	}
 	return !slices.ContainsFunc(valuesOf(verb), func(v *kong.Value) bool {
@@ -56,6 +56,9 @@ func isRecorded(parsed *kong.Context) bool {
 		return v.Tag.Get("journal") == "no" || v.Name == "dry-run"
 	})
 }
+
+// onlyReads reports whether a verb has the tag journal:"no", which says that it changes nothing for an administrator.
+func onlyReads(verb *kong.Node) bool { return verb.Tag.Get("journal") == "no" }
 
 // writeRecord tells the journal who has run the verb, and how it has ended. It leaves out the error message, which may
 // quote a secret.

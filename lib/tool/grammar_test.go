@@ -36,14 +36,57 @@ func isOneOf(word, words string) bool { return slices.Contains(strings.Fields(wo
 
 func isVisible(verb *kong.Node) bool { return verb == nil || !verb.Hidden && isVisible(verb.Parent) }
 
-func TestVerbsThatDeleteTakeYes(t *testing.T) {
+func TestVerbsThatChangeTakeYes(t *testing.T) {
 	eachVerb(t, func(_ string, verb *kong.Node) {
+		_, isDaemon := verb.Target.Addr().Interface().(cli.Daemon)
+		if isDaemon || verb.Tag.Get("journal") == "no" {
+			return
+		}
 		yes := flagNamed(verb, "yes")
-		deletes := isOneOf(verb.Name, "delete remove discard cancel revoke reset undo") || flagNamed(verb, "delete") != nil
-		if deletes && yes == nil || yes != nil && yes.Short != 'y' {
-			t.Errorf("%s does not take -y; embed cli.Yes", verb.FullPath())
+		if yes == nil || yes.Short != 'y' {
+			t.Errorf("%s does not take -y and --yes", verb.FullPath())
+			return
+		}
+		for _, flag := range verb.Flags {
+			if flag.Short == 'y' && flag != yes {
+				t.Errorf("%s: -y also means --%s", verb.FullPath(), flag.Name)
+			}
 		}
 	})
+}
+
+// A verb that cannot see -y cannot take it for the answer that a manager is off.
+func TestTakeoversCannotSeeYes(t *testing.T) {
+	eachVerb(t, func(tool string, verb *kong.Node) {
+		if tool != "iwx-standby" && flagNamed(verb, "fenced") == nil {
+			return
+		}
+		if yes := flagNamed(verb, "yes"); yes != nil && !yes.Hidden {
+			t.Errorf("%s declares -y itself, so it could skip the question whether the manager is off", verb.FullPath())
+		}
+	})
+}
+
+func TestVerbsWithWaitTimeoutTakeWait(t *testing.T) {
+	eachVerb(t, func(_ string, verb *kong.Node) {
+		if flagNamed(verb, "wait-timeout") != nil && flagNamed(verb, "wait") == nil {
+			t.Errorf("%s takes --wait-timeout, but not --wait", verb.FullPath())
+		}
+	})
+}
+
+// A verb with a mistyped tag "group" would be in none of the lists.
+func TestHelpListsEachVerbOnce(t *testing.T) {
+	for name, parser := range parsers(t) {
+		var help strings.Builder
+		cli.Main(harness.Tools()[name], []string{"--help"}, strings.NewReader(""), &help, &help)
+		for _, verb := range parser.Model.Children {
+			count := strings.Count(help.String(), "\n  "+verb.Name+"  ")
+			if !verb.Hidden && count != 1 {
+				t.Errorf("%s --help lists %s %d times", name, verb.Name, count)
+			}
+		}
+	}
 }
 
 func TestVerbsThatWaitTakeWaitTimeout(t *testing.T) {

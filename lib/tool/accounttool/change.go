@@ -29,7 +29,6 @@ func (v *resumeVerb) Run(c *cli.Context, server *local.Server) error {
 type deleteVerb struct {
 	cli.Yes
 	Purge   bool          `help:"Also delete the files and messages, and keep no dumps of the databases."`
-	Wait    bool          `help:"Wait for the nodes (always on for delete)."`
 	Timeout time.Duration `name:"wait-timeout" default:"5m" placeholder:"TIME" help:"Maximum time to wait for the nodes."`
 	accountArg
 }

@@ -118,7 +118,6 @@ func (v *userEditVerb) change(c *cli.Context, server *local.Server, password pas
 }
 
 type userDeleteVerb struct {
-	cli.Yes
 	await.Flags
 	userNameArgs
 }

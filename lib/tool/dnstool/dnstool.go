@@ -29,7 +29,7 @@ func Tool() cli.Tool {
 
 type grammar struct {
 	dnsverbs.Verbs
-	Reset    resetVerb  `cmd:"" help:"Replace your records of a name and type with the generated ones."`
+	Reset    resetVerb  `cmd:"" group:"repair" help:"Replace your records of a name and type with the generated ones."`
 	Check    checkVerb  `cmd:"" journal:"no" help:"Find records that disagree with the cluster, and stale secondaries."`
 	Point    pointVerb  `cmd:"" help:"Point the names of sites, or the mail, to the cluster instead of the former host."`
 	Sign     signVerb   `cmd:"" help:"Turn on DNSSEC, and print the DS record for the registrar."`

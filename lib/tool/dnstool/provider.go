@@ -141,7 +141,6 @@ func parseZones(zones []string) (err error) {
 }
 
 type providerDeleteVerb struct {
-	cli.Yes
 	Zones []string `arg:"" name:"zone" complete:"provider-zone" help:"Zones whose provider to forget."`
 }
 

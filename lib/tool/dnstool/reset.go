@@ -10,7 +10,6 @@ import (
 )
 
 type resetVerb struct {
-	cli.Yes
 	Zone string `arg:"" complete:"zone" help:"Zone name."`
 	Name string `arg:"" complete:"record" help:"Record name, relative to the zone; @ is the zone itself."`
 	Type string `arg:"" complete:"record-type" help:"Record type."`

@@ -81,9 +81,9 @@ type grammar struct {
 	Preflight preflightVerb `cmd:"" journal:"no" help:"Check whether this server can balance services."`
 	Start     startVerb     `cmd:"" help:"Start balancing, now and at every boot."`
 	Stop      stopVerb      `cmd:"" help:"Stop balancing; the manager handles all connections itself."`
-	Restart   restartVerb   `cmd:"" help:"Restart the daemon."`
+	Restart   restartVerb   `cmd:"" group:"repair" help:"Restart the daemon."`
 	Diff      diffVerb      `cmd:"" journal:"no" help:"Show how the engine differs from the configuration."`
-	Apply     applyVerb     `cmd:"" help:"Apply the configuration to the engine."`
+	Apply     applyVerb     `cmd:"" group:"repair" help:"Apply the configuration to the engine."`
 	Daemon    daemonVerb    `cmd:"" help:"Run the health checks and configure the engine (for systemd)."`
 
 	External externalVerb `cmd:"" help:"Switch to or from an external balancer."`

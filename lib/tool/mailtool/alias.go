@@ -172,7 +172,6 @@ func (m *mailboxes) changeAlias(c *cli.Context, name string, added, removed []st
 }
 
 type aliasDeleteVerb struct {
-	cli.Yes
 	Alias   string   `arg:"" complete:"alias" help:"The alias."`
 	Targets []string `arg:"" name:"target" optional:"" complete:"address" help:"Remove only these targets."`
 }

@@ -74,10 +74,10 @@ type grammar struct {
 	Check           checkVerb           `cmd:"" journal:"no" help:"Check a domain's DNS records, and send test messages through all servers."`
 	Log             logVerb             `cmd:"" journal:"no" help:"Show what happened to recent messages."`
 	Queue           queueVerb           `cmd:"" journal:"no" help:"List deferred and held messages, with the reason."`
-	Release         releaseVerb         `cmd:"" help:"Deliver an account's or a site's queued mail now."`
-	Discard         discardVerb         `cmd:"" help:"Delete an account's or a site's queued mail."`
+	Release         releaseVerb         `cmd:"" group:"repair" help:"Deliver an account's or a site's queued mail now."`
+	Discard         discardVerb         `cmd:"" group:"repair" help:"Delete an account's or a site's queued mail."`
 	Failures        failuresVerb        `cmd:"" journal:"no" help:"List recent failed logins and blocked clients."`
-	Unblock         unblockVerb         `cmd:"" help:"Clear the failed logins for an account or a client."`
+	Unblock         unblockVerb         `cmd:"" group:"repair" help:"Clear the failed logins for an account or a client."`
 
 	// This is the former name of password.
 	Passwd passwdVerb `cmd:"" hidden:"" help:"Change an account's password."`

@@ -30,10 +30,7 @@ type senderArguments struct {
 type (
 	senderAllowVerb  struct{ senderArguments }
 	senderBlockVerb  struct{ senderArguments }
-	senderDeleteVerb struct {
-		cli.Yes
-		senderArguments
-	}
+	senderDeleteVerb struct{ senderArguments }
 )
 
 // Run moves senders to the allow list.

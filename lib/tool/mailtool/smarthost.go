@@ -119,9 +119,7 @@ func (v *smartHostShowVerb) Run(c *cli.Context, m *mailboxes) error {
 	return cmp.Or(err, fault.WithCode(mailcheck.TrySmartHost(c, h, m.directory), fault.Unhealthy))
 }
 
-type smartHostDeleteVerb struct {
-	cli.Yes
-}
+type smartHostDeleteVerb struct{}
 
 // Run removes the smart host, if there is one.
 func (*smartHostDeleteVerb) Run(c *cli.Context, m *mailboxes) error {

@@ -33,6 +33,7 @@ type addVerb struct {
 	SSH     string        `name:"ssh" placeholder:"USER@HOST" help:"Install iwx on this host over SSH and join it to the cluster, instead of printing a token."`
 	Package string        `placeholder:"FILE" complete:"file" help:"With --ssh: the iwx package to install (default: the manager's version)."`
 	Ignore  []string      `placeholder:"CHECK" complete:"check" help:"With --ssh: continue even if this check fails."`
+	Wait    bool          `help:"With --ssh: wait for the baseline, which is the default."`
 	Timeout time.Duration `name:"wait-timeout" placeholder:"TIME" help:"With --ssh: maximum time to wait for the baseline."`
 	TTL     time.Duration `name:"ttl" default:"1h" placeholder:"TIME" help:"Token lifetime."`
 	Address string        `placeholder:"IP" help:"Only allow joining from this address."`
@@ -55,6 +56,10 @@ func (v *addVerb) Run(c *cli.Context) error {
 	}
 	if v.Package != "" || v.Ignore != nil {
 		return fault.New(fault.Usage, "--package and --ignore require --ssh")
+	}
+	if v.Wait {
+		err := fault.New(fault.Usage, "--wait requires --ssh: without it, add only prints a token")
+		return fault.Hint(err, "once %s has joined: iwx-queue wait", v.Name)
 	}
 	invitation, err := v.invitation(c, server)
 	if err != nil {

@@ -59,7 +59,7 @@ type grammar struct {
 	Reboot  rebootVerb  `cmd:"" help:"Reboot servers one at a time, while the others serve."`
 	Upgrade upgradeVerb `cmd:"" help:"Upgrade servers one at a time, while the others serve."`
 	Edit    editVerb    `cmd:"" help:"Change a node's address, or make it the standby."`
-	Rekey   rekeyVerb   `cmd:"" help:"Replace a node's key and revoke the old one."`
+	Rekey   rekeyVerb   `cmd:"" group:"repair" help:"Replace a node's key and revoke the old one."`
 	Delete  deleteVerb  `cmd:"" help:"Remove a node from the cluster."`
 	Alert   alertVerbs  `cmd:"" help:"List and test alerts; the setting alert.mail names the recipients."`
 }

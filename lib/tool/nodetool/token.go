@@ -62,7 +62,6 @@ func (v *tokenListVerb) Run(c *cli.Context) error {
 }
 
 type tokenRevokeVerb struct {
-	cli.Yes
 	Token string `arg:"" complete:"token" help:"Token ID, or the name of its node."`
 }
 

@@ -73,23 +73,23 @@ type grammar struct {
 	Run     runVerb     `cmd:"" help:"Run a command here and, if it succeeds, queue it for the nodes."`
 	Add     addVerb     `cmd:"" help:"Queue a command for the nodes."`
 	Push    pushVerb    `cmd:"" help:"Copy files and directories to the nodes, as one change."`
-	Undo    undoVerb    `cmd:"" help:"Revert a push on the nodes and in the baseline."`
+	Undo    undoVerb    `cmd:"" group:"repair" help:"Revert a push on the nodes and in the baseline."`
 	List    listVerb    `cmd:"" journal:"no" help:"List the entries in the queue."`
 	Show    showVerb    `cmd:"" journal:"no" help:"Show an entry in detail."`
 	Status  statusVerb  `cmd:"" journal:"no" help:"Show the state of the nodes' queues."`
 	History historyVerb `cmd:"" journal:"no" help:"List attempts, newest first."`
-	Retry   retryVerb   `cmd:"" help:"Retry a failed entry now."`
-	Stop    stopVerb    `cmd:"" help:"Stop a running command."`
-	Skip    skipVerb    `cmd:"" help:"Skip an entry on a node."`
-	Done    doneVerb    `cmd:"" help:"Mark an entry as done on a node."`
+	Retry   retryVerb   `cmd:"" group:"repair" help:"Retry a failed entry now."`
+	Stop    stopVerb    `cmd:"" group:"repair" help:"Stop a running command."`
+	Skip    skipVerb    `cmd:"" group:"repair" help:"Skip an entry on a node."`
+	Done    doneVerb    `cmd:"" group:"repair" help:"Mark an entry as done on a node."`
 	Pause   pauseVerb   `cmd:"" help:"Pause the queue on nodes."`
 	Resume  resumeVerb  `cmd:"" help:"Resume the queue on paused nodes."`
-	Release releaseVerb `cmd:"" help:"Queue a held command for the nodes."`
-	Cancel  cancelVerb  `cmd:"" help:"Cancel an entry on all nodes that have not run it."`
-	Wait    waitVerb    `cmd:"" journal:"no" help:"Wait until the nodes have finished an entry."`
+	Release releaseVerb `cmd:"" group:"repair" help:"Queue a held command for the nodes."`
+	Cancel  cancelVerb  `cmd:"" group:"repair" help:"Cancel an entry on all nodes that have not run it."`
+	Wait    waitVerb    `cmd:"" group:"everyday" journal:"no" help:"Wait until the nodes have finished an entry."`
 	Log     logVerb     `cmd:"" journal:"no" help:"Print the queue's log records."`
-	Recover recoverVerb `cmd:"" help:"Recover lost entries from the nodes after a restore."`
-	Accept  acceptVerb  `cmd:"" help:"Discard lost entries after a restore."`
+	Recover recoverVerb `cmd:"" group:"repair" help:"Recover lost entries from the nodes after a restore."`
+	Accept  acceptVerb  `cmd:"" group:"repair" help:"Discard lost entries after a restore."`
 	Install installVerb `cmd:"" journal:"no" hidden:"" help:"Install a pushed file on a node (internal)."`
 	Unpack  unpackVerb  `cmd:"" journal:"no" hidden:"" help:"Install the files of a push on a node (internal)."`
 }

@@ -54,14 +54,14 @@ type grammar struct {
 	Preflight preflightVerb `cmd:"" journal:"no" help:"Check whether this server meets the requirements."`
 	Status    statusVerb    `cmd:"" journal:"no" help:"Show this server's role and any problems."`
 	Enable    enableVerb    `cmd:"" help:"Install and set up features, such as web or mail, on all servers."`
-	Install   installVerb   `cmd:"" help:"Install and set up programs on this server only."`
+	Install   installVerb   `cmd:"" group:"repair" help:"Install and set up programs on this server only."`
 	Config    configVerbs   `cmd:"" help:"Show and change the settings in iwx.toml."`
-	Profile   profileVerb   `cmd:"" help:"Apply this server's profile now."`
+	Profile   profileVerb   `cmd:"" group:"repair" help:"Apply this server's profile now."`
 	QuorumIP  quorumVerb    `cmd:"" name:"quorum-ip" help:"Change the address at which nodes reach the manager."`
-	Renew     renewVerb     `cmd:"" help:"Renew this server's certificate now."`
+	Renew     renewVerb     `cmd:"" group:"repair" help:"Renew this server's certificate now."`
 	Backup    backupVerb    `cmd:"" help:"Write an encrypted backup of the manager's state."`
-	Restore   restoreVerb   `cmd:"" help:"Restore the manager from a backup onto this server."`
-	Reset     resetVerb     `cmd:"" help:"Undo this server's setup."`
+	Restore   restoreVerb   `cmd:"" group:"repair" help:"Restore the manager from a backup onto this server."`
+	Reset     resetVerb     `cmd:"" group:"repair" help:"Undo this server's setup."`
 
 	// These are former names of the verbs of iwx-standby.
 	Promote  standbytool.Promote  `cmd:"" hidden:"" help:"Promote the standby to manager, by switchover or failover."`

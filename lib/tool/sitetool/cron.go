@@ -165,7 +165,6 @@ func (v *cronShowVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type cronDeleteVerb struct {
-	cli.Yes
 	await.Flags
 	crontabFlags
 }

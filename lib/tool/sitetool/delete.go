@@ -11,7 +11,6 @@ import (
 type deleteVerb struct {
 	cli.Yes
 	Purge   bool          `help:"Also delete the home directories, and keep no dumps of the databases."`
-	Wait    bool          `help:"Wait for the nodes (always on for delete)."`
 	Timeout time.Duration `name:"wait-timeout" aliases:"timeout" default:"5m" placeholder:"TIME" help:"Maximum time to wait for the nodes."`
 	Domains []string      `arg:"" name:"domain" complete:"site" help:"Sites to delete, by domain name."`
 }

@@ -174,7 +174,6 @@ func (v *keyListVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type keyDeleteVerb struct {
-	cli.Yes
 	await.Flags
 	Domain string   `arg:"" complete:"site" help:"The site's domain name."`
 	Key    []string `arg:"" complete:"key" help:"Keys to delete, by fingerprint or comment."`

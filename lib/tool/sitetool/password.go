@@ -14,7 +14,6 @@ import (
 )
 
 type passwordVerb struct {
-	cli.Yes
 	Hash   bool `xor:"what" help:"Read a hash from another server's shadow(5) instead of a password."`
 	Delete bool `xor:"what" help:"Delete the password."`
 	await.Flags

@@ -114,7 +114,6 @@ func (v *programStartVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type programDeleteVerb struct {
-	cli.Yes
 	programArgs
 }
 

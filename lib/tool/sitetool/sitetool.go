@@ -100,14 +100,14 @@ type grammar struct {
 	Edit     editVerb      `cmd:"" help:"Change a site's settings."`
 	Suspend  suspendVerb   `cmd:"" help:"Suspend a site: show a notice instead, and lock its user out."`
 	Resume   resumeVerb    `cmd:"" help:"Resume a suspended site."`
-	Restart  restartVerb   `cmd:"" help:"Restart a site's PHP and programs on all servers, and discard its compiled scripts and cached pages."`
-	Purge    purgeVerb     `cmd:"" help:"Empty a site's page cache and restart its PHP, on all servers."`
+	Restart  restartVerb   `cmd:"" group:"repair" help:"Restart a site's PHP and programs on all servers, and discard its compiled scripts and cached pages."`
+	Purge    purgeVerb     `cmd:"" group:"repair" help:"Empty a site's page cache and restart its PHP, on all servers."`
 	Cache    cacheVerbs    `cmd:"" help:"Inspect or empty a site's page cache."`
 	Run      runVerb       `cmd:"" help:"Run a command as a site, with its PHP version, settings and limits."`
 	Delete   deleteVerb    `cmd:"" help:"Delete sites."`
 	Check    checkVerb     `cmd:"" journal:"no" help:"Check the sites on every server for differences."`
-	Sync     syncVerb      `cmd:"" help:"Repair sites that differ from the manager's records."`
-	Renew    renewVerb     `cmd:"" help:"Renew certificates that are due."`
+	Sync     syncVerb      `cmd:"" group:"repair" help:"Repair sites that differ from the manager's records."`
+	Renew    renewVerb     `cmd:"" group:"repair" help:"Renew certificates that are due."`
 	Import   importVerb    `cmd:"" help:"Import existing virtual hosts, or accounts from archives."`
 	Export   exportVerb    `cmd:"" help:"Write everything about a site or a user to an archive."`
 	Clone    cloneVerb     `cmd:"" help:"Copy a site with its files and databases, such as for staging."`
