@@ -66,8 +66,11 @@ func TestAdapt(t *testing.T) {
 func TestPages(t *testing.T) {
 	for name, sections := range map[string][]string{
 		"iwx-wordpress.7": {"CONFIGURATION", "SCHEDULED TASKS", "FILES AND MAIL", "SESSIONS"},
-		"iwx-tutorial.7":  {"INSTALLING IWX", "THE CLUSTER", "THE MAILBOX", "LOAD BALANCING", "THE SITE", "THE FIRST SNAPSHOT", "WORDPRESS"},
-		"iwx-install.7":   {"UPGRADING FROM DEBIAN 12 TO 13"},
+		"iwx-tutorial.7": {
+			"INSTALLING IWX", "THE SHORT PATH", "THE CLUSTER", "THE MAILBOX", "LOAD BALANCING", "THE SITE",
+			"THE FIRST SNAPSHOT", "WORDPRESS",
+		},
+		"iwx-install.7": {"UPGRADING FROM DEBIAN 12 TO 13"},
 	} {
 		page, err := os.ReadFile("../../man/" + name)
 		if err != nil {
@@ -102,6 +105,27 @@ func TestTutorialIsShort(t *testing.T) {
 	for _, command := range typed {
 		if !strings.HasPrefix(command[1], "iwx-") || strings.ContainsAny(command[1], "|;&<>") {
 			t.Errorf("not one command of iwx: %s", command[1])
+		}
+	}
+}
+
+// TestShortPathUsesOnlyTheBasicTools keeps hosting out of the tutorial's first path.
+func TestShortPathUsesOnlyTheBasicTools(t *testing.T) {
+	page, err := os.ReadFile("../../man/iwx-tutorial.7")
+	if err != nil {
+		t.Fatal(err)
+	}
+	list, err := commands(string(page), "THE SHORT PATH")
+	if err != nil {
+		t.Fatal(err)
+	}
+	basic := []string{"iwx-cluster-setup", "iwx-node", "iwx-lb", "iwx-queue", "iwx-queued"}
+	toolName := regexp.MustCompile(`iwx-[a-z-]+( enable)?`)
+	for _, command := range list {
+		for _, tool := range toolName.FindAllString(command.text, -1) {
+			if !slices.Contains(basic, tool) {
+				t.Errorf("the short path runs %s", tool)
+			}
 		}
 	}
 }
