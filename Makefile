@@ -31,7 +31,7 @@ build:
 # The compiler, the linker and the analysers spend much of their time collecting garbage. Trade some memory for that.
 LESS_GC := GOGC=400 GOMEMLIMIT=2GiB
 
-# The tiers of the tests; see CONTRIBUTING.md. AREA=mail limits a tier to one area.
+# The tiers of the tests; see testscripts/README.md. AREA=mail limits a tier to one area.
 SUITE = $(LESS_GC) $(GO) run ./testscripts/run/suite -area '$(AREA)' -repeat '$(or $(REPEAT),0)'
 
 # The quick tier needs only Go and make.

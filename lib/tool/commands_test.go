@@ -58,7 +58,8 @@ func TestCommandsInTheManual(t *testing.T) {
 	exempt := regexp.MustCompile(`(?s)\.Sh FORMER NAMES.*?\n\.Sh |(?m:^ *\|[^\n]*  \|$|^\.(It )?(Xr|Nm) [^\n]*)`) // also the diagrams
 	prompt := regexp.MustCompile(`(?m)^(?:\.Dl (?:\w*[#$] )?| *\w*[#$] )(.*)`)
 	names, _ := filepath.Glob(pagesDir + "/*")
-	for _, name := range append(names, "../../README.md", "../../CONTRIBUTING.md", "../../packaging/prometheus/iwx-rules.yml") {
+	names = append(names, "../../README.md", "../../CONTRIBUTING.md", "../../testscripts/README.md")
+	for _, name := range append(names, "../../packaging/prometheus/iwx-rules.yml") {
 		text := strings.NewReplacer("\\e\n", " ", "\\\n", " ", `\(dq`, `"`, `\(aq`, "'", `\-`, "-", `\&`, "").Replace(string(file(t, name)))
 		mentions(name, exempt.ReplaceAllString(text, ""))
 		for _, m := range prompt.FindAllStringSubmatch(text, -1) {
