@@ -14,7 +14,6 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/site/vhost"
-	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/testenv"
 	"iwx/testscripts/harness"
@@ -133,23 +132,6 @@ func items(text, section string) map[string]string {
 		}
 	}
 	return list
-}
-
-// TestSettingsPage compares iwx.toml(5) with the settings.
-func TestSettingsPage(t *testing.T) {
-	described := items(page(t, "iwx.toml.5"), "KEYS")
-	for _, k := range conf.Keys() {
-		text := described[k.Name]
-		delete(described, k.Name)
-		heading, _, _ := strings.Cut(text, "\n")
-		setting, valid, _ := strings.Cut(heading, " Pq ")
-		if !strings.HasSuffix(setting, " = "+k.Default) || !strings.Contains(valid, k.Range) {
-			t.Errorf("iwx.toml.5: the heading of %s lacks the default %s or the range %q", k.Name, k.Default, k.Range)
-		}
-	}
-	for name := range described {
-		t.Errorf("iwx.toml.5: there is no key %s", name)
-	}
 }
 
 // TestOverviewPage compares iwx(7) with the states and exit codes of the suite.

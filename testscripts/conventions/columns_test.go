@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "rewrite lib/tool/view/columns.txt")
+var update = flag.Bool("update", false, "rewrite the generated files")
 
 // TestColumnsFile derives the columns that the shells offer after -o from the tables that each verb's Run leads to.
 func TestColumnsFile(t *testing.T) {

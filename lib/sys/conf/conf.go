@@ -1,6 +1,6 @@
 // Package conf reads the settings file, iwx.toml(5). The tags of the structs below hold each
-// key's type, scope, range, default and description. The default file, the checks, and the list
-// that the manual page is tested against are derived from them.
+// key's type, scope, range, default and description. The default file, the checks and the keys
+// in the manual page are derived from them.
 //
 // The file is strict TOML (toml.io, v1.0). An unknown key is an error, since a
 // mistyped one would otherwise be a setting that silently does nothing.
@@ -23,29 +23,29 @@ import (
 // Default, Parse or Load.
 type Config struct {
 	Cluster Cluster `toml:"cluster" doc:"How the servers of the cluster reach each other."`
-	Storage Storage `toml:"storage" doc:"Shared storage. The manager's settings apply to all nodes."`
+	Storage Storage `toml:"storage" doc:"Shared storage; see iwx-storage(7)."`
 	Queue   Queue   `toml:"queue" doc:"The command queue; see iwx-queue(8)."`
-	Backup  Backup  `toml:"backup" doc:"Daily backups of the manager and hourly snapshots of site data; see iwx-backup(7). The manager's settings apply to all nodes."`
-	Standby Standby `toml:"standby" doc:"The node that can replace the manager; see iwx-takeover(7). The manager's settings apply."`
-	LB      LB      `toml:"lb" doc:"Load balancing; see iwx-lb(8). The manager's settings apply to all nodes."`
-	Site    Site    `toml:"site" doc:"Sites; see iwx-site(8). The manager's settings apply to all nodes."`
-	PHP     PHP     `toml:"php" doc:"PHP for sites; see iwx-php(7). The manager's settings apply to all nodes."`
-	DNS     DNS     `toml:"dns" doc:"DNS zones; see iwx-dns(8). The manager's settings apply to all nodes."`
-	Mail    Mail    `toml:"mail" doc:"Mail; see iwx-mail(8). The manager's settings apply."`
-	ACME    ACME    `toml:"acme" doc:"The certificate authority (CA) for site certificates; see iwx-certificates(7). The manager's settings apply."`
-	Alert   Alert   `toml:"alert" doc:"Alerts to administrators when something fails or recovers; see iwx-node(8). The manager's settings apply."`
+	Backup  Backup  `toml:"backup" doc:"Daily backups of the manager and hourly snapshots of site data; see iwx-backup(7)."`
+	Standby Standby `toml:"standby" doc:"The node that can replace the manager; see iwx-takeover(7)."`
+	LB      LB      `toml:"lb" doc:"Load balancing; see iwx-lb(8)."`
+	Site    Site    `toml:"site" doc:"Sites; see iwx-site(8)."`
+	PHP     PHP     `toml:"php" doc:"PHP for sites; see iwx-php(7)."`
+	DNS     DNS     `toml:"dns" doc:"DNS zones; see iwx-dns(8)."`
+	Mail    Mail    `toml:"mail" doc:"Mail; see iwx-mail-server(7)."`
+	ACME    ACME    `toml:"acme" doc:"The certificate authority (CA) for site certificates; see iwx-certificates(7)."`
+	Alert   Alert   `toml:"alert" doc:"Alerts to administrators when something fails or recovers; see ALERTS in iwx-node(8)."`
 	Metrics Metrics `toml:"metrics" doc:"Prometheus metrics; see iwx-metrics(8)."`
 	Log     Log     `toml:"log" doc:"What iwx-queued(8) writes to the journal."`
 
-	Database Database `toml:"database" doc:"Site databases; see iwx-database(7). The manager's settings apply."`
+	Database Database `toml:"database" doc:"Site databases; see iwx-database(7)."`
 }
 
 // Cluster is the [cluster] table.
 type Cluster struct {
-	Port int `toml:"port" scope:"cluster" default:"2480" min:"1" max:"65535" doc:"TCP port of the manager's API on the quorum IP. It must be the same on every server."`
+	Port int `toml:"port" scope:"cluster" default:"2480" min:"1" max:"65535" doc:"TCP port of the manager's API on the quorum IP. It must be the same on every server. To change it after setup, use iwx-cluster-setup quorum-ip --port."`
 
 	PublicAddresses string `toml:"public_addresses" scope:"cluster" default:"" rule:"mappings" doc:"Space-separated pairs such as 10.0.0.1=203.0.113.1: a server's cluster address or a virtual IP, and an address to publish for it. Set this behind NAT. Without a pair, a server's public addresses are those of its default routes. See iwx-network(7)."`
-	Firewall        bool   `toml:"firewall" scope:"cluster" default:"false" doc:"Close the ports of rpcbind, NFS, MariaDB and the PROXY protocol to hosts outside the cluster. iwx-cluster-setup enable firewall sets this."`
+	Firewall        bool   `toml:"firewall" scope:"cluster" default:"false" doc:"Close the ports of rpcbind, NFS, MariaDB and the PROXY protocol to hosts outside the cluster. iwx-cluster-setup enable firewall sets this. See FIREWALL in iwx-network(7)."`
 	FirewallAllow   string `toml:"firewall_allow" scope:"cluster" default:"" rule:"prefixes" doc:"Space-separated addresses and networks that may also connect to those ports."`
 }
 
@@ -64,20 +64,20 @@ func Prefixes(setting string) []netip.Prefix {
 // Queue is the [queue] table.
 type Queue struct {
 	RetryInterval time.Duration `toml:"retry_interval" scope:"server" default:"5m" min:"1s" max:"24h" doc:"How long a node waits before retrying a failed command, plus or minus 10%."`
-	HistoryDays   int           `toml:"history_days" scope:"server" inherit:"larger" default:"30" min:"1" max:"3650" doc:"Number of days to keep finished attempts and the contents of entries that all nodes have completed. Baseline entries, and the first and last attempt of a pending entry, are always kept."`
-	HistoryMax    int           `toml:"history_max" scope:"server" inherit:"larger" default:"10000" min:"1" max:"10000000" doc:"Maximum number of finished attempts to keep per node. The oldest are deleted first."`
+	HistoryDays   int           `toml:"history_days" scope:"server" inherit:"larger" default:"30" min:"1" max:"3650" doc:"Number of days to keep finished attempts with their output, and the contents of entries that all nodes have completed. Baseline entries, and the first and last attempt of a pending entry, are always kept."`
+	HistoryMax    int           `toml:"history_max" scope:"server" inherit:"larger" default:"10000" min:"1" max:"10000000" doc:"Maximum number of finished attempts to keep per node. The oldest are deleted first. The manager also keeps at most 32 MiB per node."`
 	Timeout       time.Duration `toml:"timeout" scope:"cluster" default:"1h" min:"0" max:"30d" doc:"Time limit for commands queued without --timeout. 0 means no limit."`
-	PollWait      time.Duration `toml:"poll_wait" scope:"server" default:"50s" min:"1s" max:"2m" doc:"How long the manager holds a node's request open when there is nothing to send. Lower it if a firewall drops idle connections sooner."`
+	PollWait      time.Duration `toml:"poll_wait" scope:"server" default:"50s" min:"1s" max:"2m" doc:"How long the manager holds a node's request open when there is nothing to send. This does not delay entries. Lower it if a firewall drops idle connections sooner."`
 	DrainLimit    time.Duration `toml:"drain_limit" scope:"cluster" default:"10m" min:"0" max:"24h" doc:"How long a node waits for its connections to close before it runs a --rolling entry."`
 	Lint          bool          `toml:"lint" scope:"cluster" default:"true" doc:"Ask before queueing a command that is known to be harmful when run on every node."`
 }
 
 // Backup is the [backup] table.
 type Backup struct {
-	Keep int `toml:"keep" scope:"cluster" default:"7" min:"0" max:"365" doc:"Number of daily backups to keep on the manager and on each node. 0 disables them."`
+	Keep int `toml:"keep" scope:"cluster" default:"7" min:"0" max:"365" doc:"Number of daily backups to keep on the manager and on each node. 0 disables them, and deletes the nodes' copies."`
 
-	Repository  string `toml:"repository" scope:"cluster" default:"" rule:"repository" doc:"The restic(1) repository for hourly snapshots of site files and mailboxes: a path, or a location such as sftp:backup@store.example:/srv/iwx. If empty, no snapshots are taken."`
-	Environment string `toml:"environment" scope:"cluster" default:"" rule:"path" doc:"File with the repository's credentials, if it needs any: one restic(1) environment variable per line, such as AWS_ACCESS_KEY_ID=NAME."`
+	Repository  string `toml:"repository" scope:"cluster" default:"" rule:"repository" doc:"The restic(1) repository for hourly snapshots of site files and mailboxes: a path, or a location such as sftp:backup@store.example:/srv/iwx or s3:s3.example.net/iwx. The first snapshot creates it. If empty, no snapshots are taken."`
+	Environment string `toml:"environment" scope:"cluster" default:"" rule:"path" doc:"File with the repository's credentials, if it needs any: one restic(1) environment variable per line, such as AWS_ACCESS_KEY_ID=NAME. The manager's backups include this file."`
 	KeepHourly  int    `toml:"keep_hourly" scope:"cluster" default:"24" min:"1" max:"10000" doc:"Number of hours for which every snapshot is kept."`
 	KeepDaily   int    `toml:"keep_daily" scope:"cluster" default:"14" min:"1" max:"10000" doc:"Number of days for which one snapshot per day is kept."`
 	KeepWeekly  int    `toml:"keep_weekly" scope:"cluster" default:"8" min:"1" max:"10000" doc:"Number of weeks for which one snapshot per week is kept."`
@@ -93,12 +93,12 @@ type Backup struct {
 
 // Standby is the [standby] table.
 type Standby struct {
-	Interval  time.Duration `toml:"interval" scope:"cluster" default:"5m" min:"1s" max:"24h" doc:"Longest time between the standby's copies of site files and mailboxes."`
-	Directory string        `toml:"directory" scope:"cluster" default:"/srv/iwx-mirror" rule:"path" doc:"Where the standby keeps its copy, preferably on a separate file system."`
-	Fence     string        `toml:"fence" scope:"cluster" default:"" doc:"Shell command that powers the manager off. The standby runs it, with the manager's name in $IWX_TARGET and its address in $IWX_TARGET_ADDRESS. If empty, promote asks you instead."`
+	Interval  time.Duration `toml:"interval" scope:"cluster" default:"5m" min:"1s" max:"24h" doc:"Longest time between the standby's copies of site files and mailboxes, and the time between its checks of the database replica."`
+	Directory string        `toml:"directory" scope:"cluster" default:"/srv/iwx-mirror" rule:"path" doc:"Where the standby keeps its copy. It needs room for the shares and mailboxes, preferably on a separate file system."`
+	Fence     string        `toml:"fence" scope:"cluster" default:"" doc:"Shell command that powers the manager off. The standby runs it, with the manager's name in $IWX_TARGET and its address in $IWX_TARGET_ADDRESS. If it fails, the promotion stops. If empty, promote asks you instead. Other users can see its arguments, so keep passwords in a file. See FENCING in iwx-failover(7)."`
 
 	FenceTest      string        `toml:"fence_test" scope:"cluster" default:"" doc:"Shell command that reaches the fence device of $IWX_TARGET without using it, for example by asking for the power state. Automatic failover requires it; see iwx-failover(7)."`
-	FenceTimeout   time.Duration `toml:"fence_timeout" scope:"cluster" default:"2m" min:"1s" max:"10m" doc:"Time limit for fence and fence_test."`
+	FenceTimeout   time.Duration `toml:"fence_timeout" scope:"cluster" default:"2m" min:"1s" max:"10m" doc:"Time limit for standby.fence and standby.fence_test."`
 	FailoverDelay  time.Duration `toml:"failover_delay" scope:"cluster" default:"3m" min:"5s" max:"1h" doc:"How long the manager must be gone before an automatic failover. If a reboot after a crash takes longer, the manager is fenced and replaced."`
 	FailoverPort   int           `toml:"failover_port" scope:"cluster" default:"2484" min:"1024" max:"65535" doc:"TCP port on which the standby and the witness listen while automatic failover is armed."`
 	AddressCommand string        `toml:"address_command" scope:"cluster" default:"" doc:"Shell command that has your provider route $IWX_ADDRESS to the server $IWX_TARGET. A takeover runs it for the quorum IP and each virtual IP. If empty, they are only announced on the local network."`
@@ -109,56 +109,56 @@ type Standby struct {
 // LB is the [lb] table.
 type LB struct {
 	EndpointPort  int    `toml:"endpoint_port" scope:"cluster" default:"2481" min:"1024" max:"65535" doc:"TCP port of the HTTP health endpoint that each server offers to an external balancer. The port is closed unless external balancing is on."`
-	EndpointAllow string `toml:"endpoint_allow" scope:"cluster" default:"" rule:"prefixes" doc:"Space-separated addresses and networks of the external balancer. Only they and the manager may connect to endpoint_port."`
-	ClientAddress bool   `toml:"client_address" scope:"cluster" default:"true" doc:"With HAProxy, make the servers log client addresses instead of the manager's address."`
-	Proxies       string `toml:"proxies" scope:"cluster" default:"" rule:"prefixes" doc:"Space-separated addresses from which an external balancer connects. The servers trust and log the client addresses that it reports. If it terminates TLS, list it in lb.cdn too."`
-	CDN           string `toml:"cdn" scope:"cluster" default:"" rule:"cdn" doc:"Space-separated networks of a CDN in front of the cluster. Sites take the visitor's address and scheme from its X-Forwarded-For and X-Forwarded-Proto headers. See iwx-network(7)."`
+	EndpointAllow string `toml:"endpoint_allow" scope:"cluster" default:"" rule:"prefixes" doc:"Space-separated addresses and networks of the external balancer. Only they and the manager may connect to lb.endpoint_port."`
+	ClientAddress bool   `toml:"client_address" scope:"cluster" default:"true" doc:"With HAProxy, pass client addresses to the servers, so that they log those instead of the manager's address."`
+	Proxies       string `toml:"proxies" scope:"cluster" default:"" rule:"prefixes" doc:"Space-separated addresses and networks from which an external balancer connects. The servers trust and log the client addresses that it reports. If it terminates TLS, list it in lb.cdn too; see iwx-balancing(7)."`
+	CDN           string `toml:"cdn" scope:"cluster" default:"" rule:"cdn" doc:"Space-separated networks of a CDN in front of the cluster: at most 500, and none larger than /8. Sites take the visitor's address and scheme from its X-Forwarded-For and X-Forwarded-Proto headers. See iwx-network(7)."`
 	SharePorts    bool   `toml:"share_ports" scope:"cluster" default:"false" doc:"Have nftables divert visitors to HAProxy, so that the web and mail servers can keep their ports. iwx-lb engine haproxy sets this."`
-	PathTest      bool   `toml:"path_test" scope:"cluster" default:"true" doc:"Test the paths that visitors take, and keep a node out of the pool if its path fails. Turn this off only if the test is wrong about your network."`
+	PathTest      bool   `toml:"path_test" scope:"cluster" default:"true" doc:"Test the paths that visitors take, and keep a node out of the pool if its path fails. Turn this off only if the test is wrong about your network. See iwx-network(7)."`
 }
 
 // Storage is the [storage] table.
 type Storage struct {
 	Enabled bool   `toml:"enabled" scope:"cluster" default:"true" doc:"Share storage between the servers. If false, existing exports and mounts are removed."`
-	Type    string `toml:"type" scope:"cluster" default:"nfs" enum:"nfs,ceph" doc:"The file system of the shares: nfs, or ceph for CephFS. See iwx-storage(7)."`
-	Server  string `toml:"server" scope:"cluster" default:"" doc:"Address or host name of an external NFS server from which all servers mount the shares, or Ceph's monitors between commas. If empty, the manager exports the shares itself."`
+	Type    string `toml:"type" scope:"cluster" default:"nfs" enum:"nfs,ceph" doc:"The file system of the shares: nfs, or ceph for CephFS."`
+	Server  string `toml:"server" scope:"cluster" default:"" doc:"Address or host name of an external NFS server from which all servers mount the shares, or a comma-separated list of Ceph monitors. If empty, the manager exports the shares itself."`
 	Options string `toml:"options" scope:"cluster" default:"" doc:"Further mount options for storage.server, such as nfsvers=4.1,noresvport. They apply from each server's next boot. Options that can lose data are refused."`
 
 	CephKey     string `toml:"ceph_key" scope:"cluster" default:"" rule:"path" doc:"File with the keyring with which the manager and the standby mount CephFS."`
 	CephNodeKey string `toml:"ceph_node_key" scope:"cluster" default:"" rule:"path" doc:"File with the keyring with which the other nodes mount CephFS. It must have root_squash."`
 
-	Delegations bool `toml:"delegations" scope:"cluster" default:"false" doc:"Let nodes cache files under NFS delegations, which makes pages faster. Sessions and flock() stay correct, but SQLite and other users of record locks do not. See iwx-storage(7)."`
+	Delegations bool `toml:"delegations" scope:"cluster" default:"false" doc:"Let nodes cache files under NFS delegations, which makes pages faster. Sessions and flock() stay correct, but SQLite and other users of record locks can lose writes."`
 
 	Shares []Share `toml:"share" doc:"A directory that all servers share. Repeat the table for each share. The default is one share, /srv/iwx."`
 }
 
 // Share is one [[storage.share]] table.
 type Share struct {
-	Path   string `toml:"path" scope:"cluster" default:"/srv/iwx" rule:"share" doc:"Absolute path of the share, the same on every server. It must not be inside another share or a system directory."`
+	Path   string `toml:"path" scope:"cluster" default:"/srv/iwx" rule:"share" doc:"Absolute path of the share, the same on every server. It must not be inside another share or a system directory. /home is allowed if it is empty on the nodes."`
 	Export string `toml:"export" scope:"cluster" default:"" rule:"path" doc:"Path of the share on storage.server, if different."`
 }
 
 // Site is the [site] table.
 type Site struct {
-	UIDRange       string        `toml:"uid_range" scope:"cluster" default:"20000-29999" rule:"uids" doc:"UIDs and GIDs for sites, as FIRST-LAST. The range is the same on every server."`
-	WebServer      string        `toml:"web_server" scope:"cluster" default:"" rule:"web_server" doc:"The web server for sites: apache2, httpd, nginx or none. If empty, the installed one is used."`
-	ReloadInterval time.Duration `toml:"reload_interval" scope:"cluster" default:"5s" min:"0" max:"10m" doc:"Minimum time between web server reloads. Changes within the interval share the next reload. 0 reloads after every change."`
-	Home           string        `toml:"home" scope:"cluster" default:"" rule:"share" doc:"Parent directory of the site homes. It must be on a share. If empty, home in the first share is used."`
+	UIDRange       string        `toml:"uid_range" scope:"cluster" default:"20000-29999" rule:"uids" doc:"UIDs and GIDs for sites, as FIRST-LAST, between 1000 and 64999. The range is the same on every server, and no server may have other users or groups in it."`
+	WebServer      string        `toml:"web_server" scope:"cluster" default:"" rule:"web_server" doc:"The web server for sites: apache2 (Debian), httpd (RHEL), nginx, or none to create no virtual hosts. If empty, the installed one is used."`
+	ReloadInterval time.Duration `toml:"reload_interval" scope:"cluster" default:"5s" min:"0" max:"10m" doc:"Minimum time between web server reloads. The first change is loaded immediately, and later ones within the interval share the next reload. 0 reloads after every change."`
+	Home           string        `toml:"home" scope:"cluster" default:"" rule:"share" doc:"Parent directory of the site homes. It must be on a share. If empty, the directory home in the first share is used."`
 
-	Htaccess string `toml:"htaccess" scope:"cluster" default:"limited" enum:"limited,own" doc:"The --htaccess value of new sites. With own, each site gets its own Apache, and all .htaccess rules work. See iwx-htaccess(7)."`
+	Htaccess string `toml:"htaccess" scope:"cluster" default:"limited" enum:"limited,own" doc:"The --htaccess value of new and imported sites. With own, each site gets its own Apache, and all .htaccess rules work. If this key is unset, iwx-cluster-setup enable web sets it to own. See iwx-htaccess(7)."`
 
 	SFTPPasswords bool `toml:"sftp_passwords" scope:"cluster" default:"false" doc:"Let site users log in with the password that iwx-site password has set. This adds two lines to /etc/pam.d/sshd on every server. See iwx-site-files(7)."`
 
-	Memory              string `toml:"memory" scope:"cluster" default:"" rule:"size" doc:"Default memory limit of a site on each server, such as 1G. Empty means no limit. Run iwx-site template apply after a change."`
+	Memory              string `toml:"memory" scope:"cluster" default:"" rule:"size" doc:"Default memory limit of a site on each server, such as 1G. Empty means no limit. Run iwx-site template apply after a change. See iwx-limits(7)."`
 	CPUPercent          int    `toml:"cpu_percent" scope:"cluster" default:"0" min:"0" max:"1000000" doc:"Default CPU limit of a site on each server, in percent of one processor. 0 means no limit. Run iwx-site template apply after a change."`
 	Tasks               int    `toml:"tasks" scope:"cluster" default:"0" min:"0" max:"1000000" doc:"Default limit on a site's processes and threads on each server. 0 means no limit. Run iwx-site template apply after a change."`
 	DatabaseConnections int    `toml:"database_connections" scope:"cluster" default:"0" min:"0" max:"1000000" doc:"Default limit on a site's database connections. 0 means no limit. Run iwx-site template apply after a change."`
 
 	QueryTimeout time.Duration `toml:"query_timeout" scope:"cluster" default:"0" min:"0" max:"24h" doc:"Default time limit for a database query; 0 for none."`
 
-	MemoryPercent int           `toml:"memory_percent" scope:"server" default:"50" min:"1" max:"100" doc:"Share of this server's memory for the PHP and Apache processes of sites. Above it, the least recently used idle ones are stopped. Set it on each server, then reload iwx-sited."`
-	IdleStop      time.Duration `toml:"idle_stop" scope:"server" default:"15m" min:"1s" max:"365d" doc:"Stop a site's PHP and Apache after this long without a request. Set it on each server, then reload iwx-sited."`
-	CacheMemory   string        `toml:"cache_memory" scope:"server" default:"512M" rule:"cache" doc:"Memory limit of the page cache on this server, at least 128M. A third of it holds compressed pages. Set it on each server, then restart iwx-cache."`
+	MemoryPercent int           `toml:"memory_percent" scope:"server" default:"50" min:"1" max:"100" doc:"Share of this server's memory for the PHP and Apache processes of sites. Above it, the least recently used idle ones are stopped. Reload iwx-sited(8) after a change."`
+	IdleStop      time.Duration `toml:"idle_stop" scope:"server" default:"15m" min:"1s" max:"365d" doc:"Stop a site's PHP and Apache after this long without a request. Reload iwx-sited(8) after a change."`
+	CacheMemory   string        `toml:"cache_memory" scope:"server" default:"512M" rule:"cache" doc:"Memory limit of the page cache on this server, at least 128M. A third of it holds compressed pages; see iwx-cache(7). Restart iwx-cache.service after a change."`
 }
 
 // PHP is the [php] table.
@@ -173,7 +173,7 @@ type PHP struct {
 // Database is the [database] table.
 type Database struct {
 	Server string `toml:"server" scope:"cluster" default:"" rule:"database" doc:"Address or host name of the MariaDB or MySQL server for site databases, with :PORT if it is not 3306. All servers connect to it, so use the quorum IP if it runs on the manager. If empty, sites have no databases."`
-	Login  string `toml:"login" scope:"cluster" default:"" rule:"path" doc:"File with the database administrator's credentials, in the format of mariadb --defaults-extra-file. Leave it empty if the server runs on the manager, where root needs no password."`
+	Login  string `toml:"login" scope:"cluster" default:"" rule:"path" doc:"File with the database administrator's credentials, in the format of mariadb --defaults-extra-file. This user needs all privileges, with GRANT OPTION; for MySQL, see iwx-database(7). Leave it empty if the server runs on the manager, where root needs no password."`
 }
 
 // Endpoint returns the name or address of the server, and its port.
@@ -190,10 +190,10 @@ type DNS struct {
 	Nameservers string `toml:"nameservers" scope:"cluster" default:"" rule:"nameservers" doc:"Space-separated host names for the zones' NS records. If empty, each zone gets one name for the manager and one for each node."`
 	Hostmaster  string `toml:"hostmaster" scope:"cluster" default:"" rule:"email" doc:"The administrator's email address for SOA records. If empty, hostmaster at the zone's domain is used."`
 
-	Secondaries []string `toml:"secondaries" scope:"cluster" rule:"address" doc:"Addresses of secondary name servers outside the cluster. They are notified of changes, and may transfer the zones with transfer_key."`
-	TransferKey string   `toml:"transfer_key" scope:"cluster" default:"" rule:"path" doc:"File with the TSIG key for those servers, as tsig-keygen(8) prints it."`
+	Secondaries []string `toml:"secondaries" scope:"cluster" rule:"address" doc:"Addresses of secondary name servers outside the cluster. They are notified of changes, and may transfer the zones with dns.transfer_key."`
+	TransferKey string   `toml:"transfer_key" scope:"cluster" default:"" rule:"path" doc:"File with the TSIG key for dns.secondaries, as tsig-keygen(8) prints it."`
 
-	UnsignedTransfers bool `toml:"unsigned_transfers" scope:"cluster" default:"false" doc:"Let those servers transfer the zones by their addresses alone, for providers that do not support TSIG."`
+	UnsignedTransfers bool `toml:"unsigned_transfers" scope:"cluster" default:"false" doc:"Let dns.secondaries transfer the zones by their addresses alone, for providers that do not support TSIG."`
 }
 
 // CheckTransfers fails if the secondaries have no way to get the zones.
@@ -206,18 +206,18 @@ func (d DNS) CheckTransfers() error {
 
 // Mail is the [mail] table.
 type Mail struct {
-	SiteHourly int `toml:"site_hourly" scope:"cluster" default:"200" min:"0" max:"1000000" doc:"Maximum recipients per hour for mail sent by a site's programs. Further mail is deferred. 0 means no limit."`
+	SiteHourly int `toml:"site_hourly" scope:"cluster" default:"200" min:"0" max:"1000000" doc:"Maximum recipients per hour for mail sent by a site's programs, across all servers. Further mail is deferred. 0 means no limit."`
 
-	ExpireJunk  time.Duration `toml:"expire_junk" scope:"cluster" default:"0" min:"0" max:"3650d" doc:"Delete mail this long after it was put into Junk. 0 keeps it."`
-	ExpireTrash time.Duration `toml:"expire_trash" scope:"cluster" default:"0" min:"0" max:"3650d" doc:"Delete mail this long after it was put into Trash. 0 keeps it."`
+	ExpireJunk  time.Duration `toml:"expire_junk" scope:"cluster" default:"0" min:"0" max:"3650d" doc:"Delete mail this long after it was put into an account's Junk folder. 0 keeps it."`
+	ExpireTrash time.Duration `toml:"expire_trash" scope:"cluster" default:"0" min:"0" max:"3650d" doc:"Delete mail this long after it was put into an account's Trash folder. 0 keeps it."`
 
-	SendmailOnly bool `toml:"sendmail_only" scope:"cluster" default:"false" doc:"Force site programs to send mail through sendmail(1) by blocking their connections to SMTP ports on any host."`
+	SendmailOnly bool `toml:"sendmail_only" scope:"cluster" default:"false" doc:"Force site programs to send mail through sendmail(1) by blocking their connections to ports 25, 465 and 587 on any host. This also blocks webmail that sends by SMTP. It takes effect once a domain has mailboxes, and requires nft(8) on all servers."`
 
-	AccountHourly int      `toml:"account_hourly" scope:"cluster" default:"-1" min:"-1" max:"1000000" doc:"Maximum recipients per hour for each account. Further mail is held. 0 disables the limit. -1 means 500, but in a cluster that hosted mail before this setting existed, it only raises an alert."`
+	AccountHourly int      `toml:"account_hourly" scope:"cluster" default:"-1" min:"-1" max:"1000000" doc:"Maximum recipients per hour for each account. Further mail is held. 0 disables the limit. -1 means 500, but in a cluster that hosted mail before this setting existed, it only raises an alert; see iwx-install(7)."`
 	MessageMiB    int      `toml:"message_mib" scope:"cluster" default:"50" min:"1" max:"1024" doc:"Maximum size of a message in MiB. Encoding adds a third to the size of attachments."`
 	BackupMX      []string `toml:"backup_mx" scope:"cluster" doc:"Nodes that are published as backup MX, so that mail is accepted while the manager is down."`
 	SRSDomain     string   `toml:"srs_domain" scope:"cluster" default:"" doc:"Domain used in the envelope sender of forwarded mail; it must have mailboxes. If empty, the domain of the manager's host name is used if it has mailboxes, and otherwise the domain of the forwarding address."`
-	WebmailKey    string   `toml:"webmail_key" scope:"cluster" default:"" rule:"key" doc:"Secret that lets webmail pass on its users' addresses, so that wrong passwords count against each user instead of the web server."`
+	WebmailKey    string   `toml:"webmail_key" scope:"cluster" default:"" rule:"key" doc:"Secret of 16 to 64 letters and digits that lets webmail pass on its users' addresses, so that wrong passwords count against each user instead of the web server. See iwx-mail-users(7)."`
 }
 
 // ACME is the [acme] table.
@@ -239,14 +239,14 @@ type Alert struct {
 // Metrics is the [metrics] table.
 type Metrics struct {
 	Listen   string `toml:"listen" scope:"cluster" default:"" rule:"endpoint" doc:"Address and port on which to serve metrics over HTTPS, such as 192.0.2.1:2482. If empty, they are not served."`
-	Token    string `toml:"token" scope:"cluster" default:"" rule:"path" doc:"File with the token that Prometheus must send."`
+	Token    string `toml:"token" scope:"cluster" default:"" rule:"path" doc:"File with the token that Prometheus must send. It must be readable only by root."`
 	ClientCA string `toml:"client_ca" scope:"cluster" default:"" rule:"path" doc:"PEM file with CA certificates. Clients with a certificate from one of these CAs need no token."`
 	Textfile string `toml:"textfile" scope:"cluster" default:"" rule:"path" doc:"File to write for node_exporter's textfile collector, such as /var/lib/prometheus/node-exporter/iwx.prom. If empty, none is written. The file is readable by the group of its directory, which therefore must not be root: run chgrp prometheus DIR."`
 }
 
 // Log is the [log] table.
 type Log struct {
-	Level string `toml:"level" scope:"server" default:"info" enum:"debug,info,warn,error" doc:"Minimum level of messages to log."`
+	Level string `toml:"level" scope:"server" default:"info" enum:"debug,info,warn,error" doc:"Minimum level of messages to log. With debug, every request is logged."`
 }
 
 // TrustedProxies returns the networks whose reports about the addresses of clients are

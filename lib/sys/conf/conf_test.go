@@ -191,7 +191,7 @@ func TestDefaultFileIsEveryKeyCommented(t *testing.T) {
 
 func TestKeysAreDescribed(t *testing.T) {
 	for _, k := range Keys() {
-		if !strings.HasSuffix(k.Doc, ".") || !strings.HasSuffix(k.tableDoc, ".") || k.Default == "" || k.Type == "" {
+		if !strings.HasSuffix(k.Doc, ".") || !strings.HasSuffix(k.TableDoc, ".") || k.Default == "" || k.Type == "" {
 			t.Errorf("%s: %+v", k.Name, k)
 		}
 		if (k.Type == "integer" || k.Type == "duration") && !strings.Contains(k.Range, "..") {

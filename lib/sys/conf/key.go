@@ -20,9 +20,24 @@ type Key struct {
 	Doc     string // whole sentences
 	Scope   Scope
 
-	field    reflect.Value
-	tag      reflect.StructTag
-	tableDoc string
+	Table    string // the heading of the key's table in the file: "[queue]" or "[[storage.share]]"
+	TableDoc string // whole sentences
+
+	field reflect.Value
+	tag   reflect.StructTag
+}
+
+// Description returns the key's text for the default file and the manual: Doc, and whose value counts if that is not
+// the manager's.
+func (k Key) Description() string {
+	text := k.Doc
+	if k.Scope == ScopeServer {
+		text += " Each server uses its own value."
+	}
+	if k.InheritsLarger() {
+		text += " A standby that has not set this key takes the manager's value when it is promoted, if that is larger."
+	}
+	return text
 }
 
 // Keys returns every key, in the order of the default file.
@@ -51,7 +66,8 @@ func keys(c *Config) (list []Key) {
 					visit(v.Index(i), fmt.Sprintf("%s[%d].", fullName, i), fieldDoc)
 				}
 			default:
-				k := Key{Name: fullName, Type: "string", Default: field.Tag.Get("default"), Doc: fieldDoc, field: v, tag: field.Tag, tableDoc: doc}
+				k := Key{Name: fullName, Type: "string", Default: field.Tag.Get("default"), Doc: fieldDoc, field: v, tag: field.Tag}
+				k.Table, k.TableDoc = tableHeading(strings.TrimSuffix(name, ".")), doc
 				k.Scope = Scope(field.Tag.Get("scope"))
 				switch v.Interface().(type) {
 				case int:
@@ -78,6 +94,14 @@ func keys(c *Config) (list []Key) {
 	}
 	visit(reflect.ValueOf(c).Elem(), "", "")
 	return list
+}
+
+// tableHeading returns the line that starts a table in the file. A name with an index is one of a list of tables.
+func tableHeading(name string) string {
+	if strings.HasSuffix(name, "]") {
+		return "[[" + withoutIndex(name) + "]]"
+	}
+	return "[" + name + "]"
 }
 
 func (k Key) enum() []string {
@@ -190,21 +214,17 @@ func describe(value any) string {
 func DefaultFile() []byte {
 	var b strings.Builder
 	b.WriteString("# iwx settings; see iwx.toml(5). Every key is shown with its default.\n")
+	b.WriteString("# The manager's values apply to all servers, unless a key says otherwise.\n")
 	b.WriteString("# To change one: iwx-cluster-setup config set KEY=VALUE\n")
 	b.WriteString("# After editing this file: systemctl reload iwx-queued\n")
 	c, last := oneOfEach(), ""
 	for _, k := range keys(&c) {
-		dot := strings.LastIndexByte(k.Name, '.')
-		table, name := k.Name[:dot], k.Name[dot+1:]
-		if table != last {
-			last = table
-			head := "[" + withoutIndex(table) + "]"
-			if strings.HasSuffix(table, "]") { // a list of tables
-				head = "[" + head + "]"
-			}
-			fmt.Fprintf(&b, "\n%s%s\n", comment(k.tableDoc), head)
+		if k.Table != last {
+			last = k.Table
+			fmt.Fprintf(&b, "\n%s%s\n", comment(k.TableDoc), k.Table)
 		}
-		doc := k.Doc
+		name := k.Name[strings.LastIndexByte(k.Name, '.')+1:]
+		doc := k.Description()
 		if k.Range != "" {
 			doc += " (" + k.Range + ")"
 		}

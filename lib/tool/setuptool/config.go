@@ -158,7 +158,7 @@ func (v *configListVerb) Run(c *cli.Context) error {
 		{Name: "key", Value: func(k conf.Key) any { return k.Name }},
 		{Name: "value", Wrap: true, Value: from(values)},
 		{Name: "default", Truncate: true, Value: from(defaults)},
-		{Name: "description", Detail: true, Value: func(k conf.Key) any { return k.Doc }},
+		{Name: "description", Detail: true, Value: func(k conf.Key) any { return k.Description() }},
 	}}.Write(c, v.Output, keys)
 }
 
