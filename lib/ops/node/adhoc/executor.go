@@ -164,7 +164,7 @@ func await(ctx, wanted context.Context, stream *attempt.Stream, timeout time.Dur
 	})()
 	result, err := stream.Wait(limited)
 	if err != nil && limited.Err() != nil {
-		err = errors.New("the command cannot be killed; it probably waits for a file system")
+		err = errors.New("the command cannot be killed: it is stuck in the kernel, usually on an unresponsive file system")
 	}
 	return result, err
 }
