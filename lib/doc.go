@@ -35,8 +35,8 @@
 //
 // # The queue
 //
-// To follow a command from iwx-queue add to a node's report, read tool/queuetool/add.go, state/log.go, cluster/poll.go,
-// the package cluster/replay, and queue/attempt. None of them contains web, mail or DNS code.
+// To follow a command from iwx-queue add to a node's report, read tool/queuetool/add.go, ops/queue/entries/batch.go,
+// state/log.go, cluster/poll.go, the package cluster/replay, and queue/attempt. None of them contains web, mail or DNS code.
 //
 // # The daemon
 //

@@ -33,6 +33,14 @@ type Caller struct {
 	Cleanup  func(func())  // defers a function until the caller has finished with the server
 }
 
+// Confirm asks a yes-or-no question, unless yes has answered it already. It returns nil if the answer is yes.
+func (c Caller) Confirm(yes bool, format string, args ...any) error {
+	if yes {
+		return nil
+	}
+	return c.Ask(format, args...)
+}
+
 // WarnAll prints each text as a warning.
 func (c Caller) WarnAll(warnings []string) {
 	for _, warning := range warnings {

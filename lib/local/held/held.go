@@ -149,7 +149,7 @@ func IsSupervised(h *state.Held) bool { return h.Boot != "" && h.Boot == Process
 // End ends child, the process of a held command, and all its descendants: by SIGTERM, and by SIGKILL
 // after attempt.KillAfter. It finds orphans below the iwx-queue that runs the command, which has adopted
 // them.
-func End(c *cli.Context, h *state.Held, child process.Process, limit time.Duration) error {
+func End(c context.Context, h *state.Held, child process.Process, limit time.Duration) error {
 	// Ignore an interrupt: the command is no longer held, so the user could not stop it again.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c), limit)
 	defer cancel()

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
+	"iwx/lib/ops/queue/entries"
 	"iwx/lib/queue"
 	"iwx/lib/queue/lint"
 	"iwx/lib/sys/fault"
@@ -21,9 +22,6 @@ import (
 
 // readOnly is the reason for which verbs that write fail on a node.
 const readOnly = "the queue can only be changed on the manager"
-
-// idle is the consequence for the queue if the manager's daemon does not run.
-const idle = "nodes will replay entries once it is running"
 
 type addVerb struct {
 	targetFlags
@@ -38,14 +36,14 @@ type addVerb struct {
 
 // Run queues one command, or one for each line of standard input, all or none.
 func (v *addVerb) Run(c *cli.Context) error {
-	if err := keepOrForget(&v.targetFlags, &v.commandFlags); err != nil {
+	if err := v.audience().CheckSensitive(v.Sensitive); err != nil {
 		return err
 	}
 	server, err := local.OpenManager(c, readOnly)
 	if err != nil {
 		return err
 	}
-	batch, err := newBatch(c, server, &v.targetFlags)
+	batch, err := entries.NewBatch(c, server, v.audience())
 	if err != nil {
 		return err
 	}
@@ -63,11 +61,11 @@ func (v *addVerb) Run(c *cli.Context) error {
 		warnOfTypo(c, commands, where)
 	}
 	for i, command := range commands {
-		if err := batch.add(command); err != nil {
+		if err := batch.Add(command); err != nil {
 			return fault.Errorf("%s%w", where(i), err)
 		}
 	}
-	return batch.queue(v.waitFlags, v.JSON)
+	return queueBatch(c, batch, v.waitFlags, v.JSON)
 }
 
 // warnOfTypo names the first program that the manager lacks. That is not an error, since only the nodes may have it.
@@ -150,11 +148,8 @@ func (v *addVerb) buildCommand(server *local.Server, argv []string, stdin []byte
 	return command, nil
 }
 
-// Limits of a list of commands.
-const (
-	maxList  = 8 << 20 // bytes
-	maxLines = 100_000
-)
+// maxList limits a list of commands, in bytes.
+const maxList = 8 << 20
 
 // readList reads one command per line of standard input, and fails at the first bad line. check validates
 // the words of each. The returned function gives the prefix for messages about command i: "line 3: ".
@@ -171,9 +166,9 @@ func (v *addVerb) readList(c *cli.Context, server *local.Server, check func(argv
 	if err != nil {
 		return nil, nil, fault.Hint(err, "a list must have one command per line\nto pass data to a command: iwx-queue add --stdin - -- COMMAND")
 	}
-	if n := bytes.Count(text, []byte("\n")); n > maxLines {
-		return nil, nil, fault.Hint(fault.New(fault.Usage, "standard input has %d lines; the limit is %d", n, maxLines),
-			"run them as a script on the nodes: iwx-queue push FILE; iwx-queue add -- FILE\nor split the list: split -l %d", maxLines)
+	if n := bytes.Count(text, []byte("\n")); n > entries.MaxBatch {
+		return nil, nil, fault.Hint(fault.New(fault.Usage, "standard input has %d lines; the limit is %d", n, entries.MaxBatch),
+			"run them as a script on the nodes: iwx-queue push FILE; iwx-queue add -- FILE\nor split the list: split -l %d", entries.MaxBatch)
 	}
 	if bytes.HasPrefix(text, []byte("#!")) {
 		first, _, _ := bytes.Cut(text, []byte("\n"))

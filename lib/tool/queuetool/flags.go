@@ -5,18 +5,16 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"math"
 	"slices"
 	"strings"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
+	"iwx/lib/ops/queue/entries"
 	"iwx/lib/queue"
 	"iwx/lib/queue/lint"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/input"
-	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 	"iwx/lib/tool/launch"
 )
@@ -29,46 +27,10 @@ type targetFlags struct {
 	Rolling  string `placeholder:"N" help:"Run on this many nodes at a time (such as 2 or 25%), in name order, and stop at the first failure."`
 }
 
-// targets returns the targets that the flags select, and the present members among them. nodes has all
-// members.
-func (f *targetFlags) targets(nodes []cluster.Node) (targets queue.Targets, found []cluster.Node, err error) {
+// audience returns the nodes that the flags select.
+func (f *targetFlags) audience() entries.Audience {
 	selection := cluster.Selection{Include: f.Node, Exclude: f.Exclude}
-	switch {
-	case len(f.Node) > 0 && f.Baseline:
-		return targets, nil, fault.New(fault.Usage, "--baseline applies to all nodes and cannot be used with --node")
-	case len(f.Exclude) > 0 && f.Baseline:
-		return targets, nil, fault.New(fault.Usage, "--baseline applies to all nodes and cannot be used with --exclude")
-	case f.Baseline:
-		targets, found = queue.Targets{Scope: queue.ScopeBaseline}, nodes
-	case selection.IsZero():
-		targets, found = queue.Members(), nodes
-	default:
-		if found, err = selectMembers(nodes, selection); err != nil {
-			return targets, nil, err
-		}
-		targets = queue.Nodes(lists.Map(found, idOf)...)
-	}
-	targets.Rolling, err = parseRolling(f.Rolling, len(found))
-	return targets, found, err
-}
-
-// parseRolling returns how many of the nodes run an entry at a time; 0 for "". A percentage is rounded down, but to
-// no fewer than one node.
-func parseRolling(text string, nodes int) (uint16, error) {
-	if text == "" {
-		return 0, nil
-	}
-	number, isShare := strings.CutSuffix(text, "%")
-	n, err := input.Number(number, 1, math.MaxUint16)
-	switch {
-	case isShare && (err != nil || n > 100):
-		return 0, fault.New(fault.Usage, "--rolling: %.40q is not a percentage from 1%% to 100%%", text)
-	case err != nil:
-		return 0, fault.New(fault.Usage, "--rolling: %w", err)
-	case isShare:
-		return uint16(max(1, int(n)*nodes/100)), nil
-	}
-	return uint16(n), nil
+	return entries.Audience{Selection: selection, Baseline: f.Baseline, Rolling: f.Rolling}
 }
 
 // commandFlags has the flags for the execution of a command.
@@ -77,16 +39,6 @@ type commandFlags struct {
 	launch.Flags
 	Rerun     bool `help:"Retry automatically if a crash leaves the outcome unknown."`
 	Sensitive bool `help:"Never display the command, and erase it once all nodes have run it."`
-}
-
-// keepOrForget refuses --baseline with --sensitive: an entry that is erased cannot be replayed by
-// nodes that join later.
-func keepOrForget(r *targetFlags, t *commandFlags) error {
-	if !r.Baseline || !t.Sensitive {
-		return nil
-	}
-	return fault.Hint(fault.New(fault.Usage, "--baseline keeps an entry for future nodes, but --sensitive erases it"),
-		"use only one of them")
 }
 
 // command returns the checked queue command for argv, with the flags applied. stdin is the content of

@@ -8,6 +8,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/replay"
 	"iwx/lib/local"
+	"iwx/lib/ops/queue/entries"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -147,16 +148,16 @@ func (v *historyVerb) filter(c *cli.Context, server *local.Server) (state.Attemp
 		filter.Since = c.Now().Add(-v.Since)
 	}
 	if v.Entry != "" {
-		name, last, err := parseRange(v.Entry)
+		name, last, err := entries.ParseRange(v.Entry)
 		if err != nil {
 			return filter, err
 		}
-		if name.held != 0 {
+		if name.Held != 0 {
 			return filter, fault.New(fault.Failed, "%s is held: no node has run it", v.Entry)
 		}
 		// An entry named with its epoch may be gone from the log; its attempts remain.
-		if filter.Seq, filter.Last, filter.Epoch = name.seq, last.seq, name.epoch; name.epoch == 0 {
-			if _, _, err := findRecord(c, server, last); err != nil {
+		if filter.Seq, filter.Last, filter.Epoch = name.Seq, last.Seq, name.Epoch; name.Epoch == 0 {
+			if _, _, err := entries.FindRecord(c, server, last); err != nil {
 				return filter, err
 			}
 		}
@@ -165,9 +166,9 @@ func (v *historyVerb) filter(c *cli.Context, server *local.Server) (state.Attemp
 	if selection.IsZero() {
 		return filter, nil
 	}
-	f, err := loadFleet(c, server, selection)
+	f, err := entries.LoadFleet(c, server, selection)
 	if err == nil {
-		filter.Nodes = lists.Map(f.nodes, idOf)
+		filter.Nodes = lists.Map(f.Nodes, entries.NodeID)
 	}
 	return filter, err
 }

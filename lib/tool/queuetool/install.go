@@ -1,22 +1,15 @@
 package queuetool
 
 import (
-	"crypto/sha256"
-	"fmt"
 	"io"
 	"os"
-	"slices"
-	"sync"
-	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/local/held"
-	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/queue/pushes"
 	"iwx/lib/queue"
-	"iwx/lib/queue/baseline"
 	"iwx/lib/queue/install"
-	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 )
 
@@ -71,8 +64,7 @@ func (v *installVerb) Run(c *cli.Context) error {
 	})
 }
 
-// replayPush carries out the push that parse makes of standard input. Repeating it is safe, also after a crash: it
-// records the op id of the queue entry last, and does nothing once that is recorded.
+// replayPush carries out the push that parse makes of standard input.
 func replayPush(c *cli.Context, parse func(stdin []byte) (*queue.Push, error)) error {
 	if c.Getenv("IWX_OP_ID") == "" {
 		return fault.Hint(fault.New(fault.Usage, "install is an internal command that runs on nodes: IWX_OP_ID is not set"), "iwx-queue push FILE")
@@ -93,77 +85,11 @@ func replayPush(c *cli.Context, parse func(stdin []byte) (*queue.Push, error)) e
 	if err != nil {
 		return err
 	}
-	// All processes of an entry share its op id. The digest tells a second push from a repetition of the first.
-	args, _ := push.Args()
-	digest := sha256.Sum256(fmt.Appendf(nil, "%q%s", args, stdin))
-	if done, err := server.Store.OpDone(c, op, digest); done || err != nil {
-		return err
-	}
-	node := receiver(c, server)
-	if err := node.Prune(time.Duration(server.Config.Queue.HistoryDays)*24*time.Hour, c.Now()); err != nil {
-		c.Warnf("cannot remove old copies of replaced files: %v", err)
-	}
-	if err := installOrFallBack(c, server, op, push); err != nil {
-		return err
-	}
-	return server.Store.RecordOp(c, op, digest, c.Now())
-}
-
-// receiver returns this server as a receiver of pushes.
-func receiver(c *cli.Context, server *local.Server) install.Node {
-	return install.Node{Paths: server.Paths, Start: server.Identity.Start, Passed: func(op queue.OpID) bool {
-		void, _ := await.VoidFor(c, server.Store, op.Seq, server.Identity.NodeID) // After an error, the undo fails.
-		return void != nil
-	}}
-}
-
-// installOrFallBack installs a push. If that fails, it looks in the log for a correction, and a new node does not halt
-// for files that are out of date anyway.
-func installOrFallBack(c *cli.Context, server *local.Server, op queue.OpID, push *queue.Push) error {
-	node := receiver(c, server)
 	_, stdout, stderr := c.Streams()
-	strict := func(line string) error { return shell(c, line, stdout, stderr) }
-	fallback := sync.OnceValue(func() *baseline.Fallback { return findFallback(c, server, op, push) })
-
-	// A retry goes straight to the correction, since the check may have run into the time limit.
-	var err error
-	if c.Getenv("IWX_ATTEMPT") == "1" || fallback().Correction == nil {
-		if err = node.Install(c, op, push, strict, c.Stdout); err == nil || c.Err() != nil {
-			return err
-		}
-	}
-	if e := fallback().Correction; e != nil {
-		c.Printf("installing entry %d in place of this push\n", e.Seq)
-		if err = node.Install(c, e.OpID, e.Push, strict, c.Stdout); err == nil || slices.Contains(e.Push.Corrects, op.Seq) {
-			return err
-		}
-	}
-	switch remainder, obsolete := fallback().Remainder(); {
-	case !fallback().Inherited || c.Err() != nil:
-	case obsolete: // Commands may still need the files.
-		c.Printf("this push is superseded, so its files are installed without the check and the reload\n")
-		push.Check, push.Reload = "", ""
-		return node.Install(c, op, push, strict, c.Stdout)
-	case remainder != nil:
-		c.Printf("trying again with the newest version of each file\n")
-		return node.Install(c, op, remainder, strict, c.Stdout)
-	}
-	return err
-}
-
-// findFallback reads the entries that follow a push. If the log cannot be read, there is no fallback.
-func findFallback(c *cli.Context, server *local.Server, op queue.OpID, push *queue.Push) *baseline.Fallback {
-	self := server.Identity
-	f := &baseline.Fallback{Failed: &baseline.Entry{OpID: op, Push: push}, Inherited: op.Seq < self.Start}
-	_ = server.Store.Commands(c, state.EntryFilter{After: op.Seq - 1}, func(e *baseline.Entry, voids []state.Void) bool {
-		if e.Seq == op.Seq {
-			f.Failed.Targets = e.Targets
-		} else if await.VoidOf(voids, self.NodeID) == nil {
-			f.Append(e)
-		}
-		return true
+	return pushes.Receive(c, server, pushes.Delivery{
+		Op: op, Push: push, Stdin: stdin, IsFirstAttempt: c.Getenv("IWX_ATTEMPT") == "1", Out: c.Stdout,
+		Shell: func(line string) error { return shell(c, line, stdout, stderr) },
 	})
-	return f
 }
 
 // shell runs the check or the reload of a push, on any server. It does nothing for "". An error has the command's exit

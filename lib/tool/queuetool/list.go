@@ -10,6 +10,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/local/held"
+	"iwx/lib/ops/queue/entries"
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/human"
@@ -44,7 +45,7 @@ type listed struct {
 // --pending only such entries. Held commands come last, except with --failed.
 func (v *listVerb) Run(c *cli.Context, server anyServer) error {
 	selection := cluster.Selection{Include: v.Node, Exclude: v.Exclude}
-	f, err := loadFleet(c, server.Server, selection)
+	f, err := entries.LoadFleet(c, server.Server, selection)
 	if err != nil {
 		return err
 	}
@@ -83,7 +84,7 @@ func (v *listVerb) Run(c *cli.Context, server anyServer) error {
 		command = "iwx-queue list --baseline"
 	}
 	if !selection.IsZero() {
-		command += " --node " + lists.Join(f.nodes, ",", nameOf)
+		command += " --node " + lists.Join(f.Nodes, ",", entries.NodeName)
 	}
 	v.Output.LeftOut(c, l.left, command)
 	return nil
@@ -94,7 +95,7 @@ type lister struct {
 	print  func(listed) error
 	ctx    *cli.Context
 	server *local.Server
-	fleet  *fleet
+	fleet  *entries.Fleet
 	people bool
 	all    bool                    // also entries for former nodes
 	voids  map[uint64][]state.Void // by the entry that they name
@@ -109,7 +110,7 @@ type lister struct {
 // l.cutShort for the hints below the table. The log can have hundreds of thousands of entries, so it keeps
 // them in memory only if there is a limit.
 func (l *lister) fill(v *listVerb) error {
-	voids, err := l.server.Store.Voids(l.ctx, 1, l.fleet.head)
+	voids, err := l.server.Store.Voids(l.ctx, 1, l.fleet.Head)
 	if err != nil {
 		return err
 	}
@@ -120,7 +121,7 @@ func (l *lister) fill(v *listVerb) error {
 	}
 	switch {
 	case v.Failed:
-		return l.printNumbers(l.fleet.haltingEntries())
+		return l.printNumbers(entries.HaltingEntries(l.fleet.Nodes))
 	case v.Baseline:
 		superseded, err := l.server.Store.Superseded(l.ctx, math.MaxInt64)
 		if err != nil {
@@ -135,9 +136,9 @@ func (l *lister) fill(v *listVerb) error {
 	case v.Pending:
 		// The entries that a node has not replayed or skipped yet, the oldest first.
 		pending := func(t queue.Targets, seq uint64) bool {
-			return slices.ContainsFunc(l.fleet.nodes, func(n cluster.Node) bool { return !n.Settled(seq) && t.Include(n.ID, n.Start, seq) })
+			return slices.ContainsFunc(l.fleet.Nodes, func(n cluster.Node) bool { return !n.Settled(seq) && t.Include(n.ID, n.Start, seq) })
 		}
-		filter := state.EntryFilter{Kind: queue.KindCommand, After: l.fleet.lastSettled(), Limit: limit, Matches: l.matches(pending)}
+		filter := state.EntryFilter{Kind: queue.KindCommand, After: l.fleet.LastSettled(), Limit: limit, Matches: l.matches(pending)}
 		if err = l.each(filter); err == nil && limit > 0 {
 			err = l.countLeft(filter)
 		}
@@ -154,14 +155,14 @@ func (l *lister) fill(v *listVerb) error {
 			return err
 		})
 		if err == nil {
-			err = l.printNumbers(slices.DeleteFunc(l.fleet.haltingEntries(), func(seq uint64) bool { return seq >= oldestShown }))
+			err = l.printNumbers(slices.DeleteFunc(entries.HaltingEntries(l.fleet.Nodes), func(seq uint64) bool { return seq >= oldestShown }))
 		}
 		for _, row := range slices.Backward(newest) {
 			if err == nil {
 				err = l.put(row)
 			}
 		}
-		l.older = oldestShown > 0 && l.fleet.lastSettled()+1 < oldestShown
+		l.older = oldestShown > 0 && l.fleet.LastSettled()+1 < oldestShown
 		if err == nil && len(newest) == limit {
 			if l.all {
 				filter.Matches = nil
@@ -177,11 +178,11 @@ func (l *lister) fill(v *listVerb) error {
 	helds, err := l.server.Store.HeldCommands(l.ctx)
 	for i := range helds {
 		h := &helds[i]
-		if !l.isFor(h.Targets, unnumbered) {
+		if !l.isFor(h.Targets, entries.Unnumbered) {
 			continue
 		}
-		row := listed{name: heldName(h.ID), state: heldState(h), at: h.At, command: commandLine(h.Body)}
-		row.total = l.fleet.progress(h.Targets, unnumbered, nil, nil).total
+		row := listed{name: entries.HeldName(h.ID), state: heldState(h), at: h.At, command: entries.CommandLine(h.Body)}
+		row.total = l.fleet.Progress(h.Targets, entries.Unnumbered, nil, nil).Total
 		if command, err := queue.DecodeCommand(h.Body); err == nil {
 			row.by = command.QueuedBy
 		}
@@ -246,7 +247,7 @@ func (l *lister) countLeft(filter state.EntryFilter) error {
 	return err
 }
 
-func (l *lister) isFor(t queue.Targets, seq uint64) bool { return l.all || l.fleet.isFor(t, seq) }
+func (l *lister) isFor(t queue.Targets, seq uint64) bool { return l.all || l.fleet.IsFor(t, seq) }
 
 func (l *lister) matches(wanted func(queue.Targets, uint64) bool) func(*queue.Record) bool {
 	return func(r *queue.Record) bool {
@@ -273,10 +274,10 @@ func (l *lister) row(r *queue.Record) (row listed, err error) {
 			return row, err
 		}
 	}
-	p := l.fleet.progress(targets, r.Seq, voids, attempts)
+	p := l.fleet.Progress(targets, r.Seq, voids, attempts)
 	row = listed{
-		name: fmt.Sprint(r.Seq), epoch: r.Epoch, state: p.mark(l.people),
-		halted: slices.Concat(p.halted, p.unknown), total: p.total, done: p.done, command: commandLine(r.Body),
+		name: fmt.Sprint(r.Seq), epoch: r.Epoch, state: progressMark(p, l.people),
+		halted: slices.Concat(p.Halted, p.Unknown), total: p.Total, done: p.Done, command: entries.CommandLine(r.Body),
 	}
 	// At most one of body and stub is set.
 	if command, err := queue.DecodeCommand(slices.Concat(r.Body, r.Stub)); err == nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/ops/queue/entries"
 	"iwx/lib/queue"
 	"iwx/lib/state"
 )
@@ -118,7 +119,7 @@ func (v *logVerb) Run(c *cli.Context, server anyServer) error {
 // newLogged returns the row of a record of any kind, also if this version cannot read it. names has
 // the names of the nodes, by id, and keys the data keys, by generation. Both may be nil.
 func newLogged(r *queue.Record, names map[string]string, keys map[uint64][]byte) logged {
-	row := logged{op: r.OpID, kind: r.KindName(), hash: r.Hash, digest: r.Digest, size: len(r.Body), erased: r.Erased, what: commandLine(r.Body)}
+	row := logged{op: r.OpID, kind: r.KindName(), hash: r.Hash, digest: r.Digest, size: len(r.Body), erased: r.Erased, what: entries.CommandLine(r.Body)}
 	targets, err := queue.DecodeTargets(r.Targets)
 	if err != nil {
 		row.targets = "(" + err.Error() + ")"

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/cluster/replay"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/queue/entries"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/state"
@@ -52,7 +53,7 @@ const reportWait = 5 * time.Second
 // printOutput prints the output of an entry on its nodes, or only on those among them, and says whose is missing. titled
 // puts the entry's number and command above it.
 func printOutput(c *cli.Context, server *local.Server, seq uint64, among []cluster.Node, titled bool) error {
-	r, targets, err := findCommand(c, server, entryName{seq: seq})
+	r, targets, err := entries.FindCommand(c, server, entries.Name{Seq: seq})
 	if err != nil {
 		return err
 	}
@@ -60,26 +61,26 @@ func printOutput(c *cli.Context, server *local.Server, seq uint64, among []clust
 	if err != nil {
 		return err
 	}
-	f, err := loadFleet(c, server, cluster.Selection{Include: lists.Map(among, nameOf)})
+	f, err := entries.LoadFleet(c, server, cluster.Selection{Include: lists.Map(among, entries.NodeName)})
 	if err != nil {
 		return err
 	}
 	var list []replayed
 	limit := time.Duration(0)
-	if !titled || seq == f.lastSettled() { // Results arrive in order, so one wait is enough.
+	if !titled || seq == f.LastSettled() { // Results arrive in order, so one wait is enough.
 		limit = reportWait
 	}
 	if _, err := server.Wait(c, limit, func() (bool, error) {
 		attempts, err := server.Store.LastAttempts(c, r.OpID)
 		attempts = lists.Filter(attempts, func(a state.Attempt) bool {
-			return slices.ContainsFunc(f.nodes, func(n cluster.Node) bool { return n.ID == a.Node })
+			return slices.ContainsFunc(f.Nodes, func(n cluster.Node) bool { return n.ID == a.Node })
 		})
-		list = f.entryStates(r, targets, voids, attempts, nil, nil)
+		list = entryStates(f, r, targets, voids, attempts, nil, nil)
 		return !slices.ContainsFunc(list, func(p replayed) bool { return p.State == "done" && p.last == nil }), err
 	}); err != nil {
 		return err
 	}
-	f.addRunning(c, server, r, list)
+	addRunning(c, server, f, r, list)
 
 	var outputs []cli.ServerOutput
 	missing := map[string][]string{} // the names of nodes, by the reason
@@ -92,7 +93,7 @@ func printOutput(c *cli.Context, server *local.Server, seq uint64, among []clust
 		}
 	}
 	if titled {
-		c.Printf("entry %d: %s\n", seq, commandLine(r.Body))
+		c.Printf("entry %d: %s\n", seq, entries.CommandLine(r.Body))
 	}
 	for _, why := range slices.Sorted(maps.Keys(missing)) {
 		c.Warnf("no output of entry %d from %s: %s", seq, human.JoinAtMost(missing[why], 12), why)
@@ -101,10 +102,10 @@ func printOutput(c *cli.Context, server *local.Server, seq uint64, among []clust
 }
 
 // addRunning fetches what the entry has written so far on the nodes that run it.
-func (f *fleet) addRunning(c *cli.Context, server *local.Server, r *queue.Record, list []replayed) {
+func addRunning(c *cli.Context, server *local.Server, f *entries.Fleet, r *queue.Record, list []replayed) {
 	var asking sync.WaitGroup
 	for i := range list {
-		n := lists.Find(f.nodes, func(n cluster.Node) bool { return n.Name == list[i].Node })
+		n := lists.Find(f.Nodes, func(n cluster.Node) bool { return n.Name == list[i].Node })
 		if n == nil || n.Status.Running != r.Seq {
 			continue
 		}

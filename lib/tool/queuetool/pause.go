@@ -1,13 +1,11 @@
 package queuetool
 
 import (
-	"slices"
-
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
+	"iwx/lib/ops/queue/entries"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/lists"
 )
 
 // pauseArgs has the arguments of pause and resume.
@@ -36,23 +34,5 @@ func (v *pauseArgs) setPaused(c *cli.Context, paused bool) error {
 	if err != nil {
 		return err
 	}
-	nodes, err := statusesOf(c, server, cluster.Selection{Include: v.Node, Exclude: v.Exclude})
-	if err != nil {
-		return err
-	}
-	word := "resumed"
-	if paused {
-		word = "paused"
-	}
-	changes := slices.DeleteFunc(nodes, func(n cluster.Node) bool { return n.Paused == paused })
-	if len(changes) == 0 {
-		c.Notef("nothing to do: already %s", word)
-		return nil
-	}
-	if err := server.Store.Pause(c, lists.Map(changes, idOf), paused); err != nil {
-		return err
-	}
-	server.Poke()
-	c.Notef("%s %s", word, nameList(changes))
-	return nil
+	return entries.SetPaused(c, server, cluster.Selection{Include: v.Node, Exclude: v.Exclude}, paused)
 }

@@ -1,26 +1,18 @@
 package queuetool
 
 import (
-	"bytes"
 	"io"
 	"os"
-	"path/filepath"
-	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
-	"iwx/lib/queue"
-	"iwx/lib/queue/baseline"
+	"iwx/lib/ops/node/adhoc"
+	"iwx/lib/ops/queue/pushes"
 	"iwx/lib/queue/install"
-	"iwx/lib/queue/lint"
-	"iwx/lib/state"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
-	"iwx/lib/sys/human"
-	"iwx/lib/sys/lists"
 	"iwx/lib/tool/launch"
 )
 
@@ -48,145 +40,43 @@ type pushVerb struct {
 // Run queues the files as one entry. Check and reload have to succeed on this server first, where the
 // files are already in place, so that a broken file halts no node.
 func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
-	flags := &commandFlags{Flags: launch.Flags{Timeout: v.Timeout}, Sensitive: v.Sensitive}
-	if err := keepOrForget(&v.targetFlags, flags); err != nil {
-		return err
-	}
-	batch, err := newBatch(c, server, &v.targetFlags)
+	draft, err := pushes.Read(c, server, pushes.Options{
+		Audience: v.audience(), Names: v.File, Mode: v.Mode, Owner: v.Owner, Delete: v.Delete, Follow: v.Follow,
+		Check: v.Check, Reload: v.Reload, IfChanged: v.IfChanged, Timeout: v.Timeout, Sensitive: v.Sensitive, Quiet: v.Quiet,
+	})
 	if err != nil {
 		return err
 	}
-	batch.quiet = v.Quiet
-	files := install.Reader{
-		Paths: server.Paths, Mode: v.Mode, Owner: v.Owner, Delete: v.Delete, Follow: v.Follow, Shares: server.Config.Storage.Paths(),
-	}
-	if err := files.Read(c, v.File); err != nil {
-		return err
-	}
-	push := &queue.Push{Items: files.Items, Check: v.Check, Reload: v.Reload, IfChanged: v.IfChanged, Exact: v.Delete || v.Follow}
-	if push.Exact {
-		if err := batch.needUndo("delete files or replace links"); err != nil {
-			return err
-		}
-	}
 	if v.Diff || v.DryRun {
-		answers, err := compare(batch, batch.nodes, push, v.Timeout, v.Sensitive)
+		answers, err := draft.Compare(c)
 		if err != nil {
 			return err
 		}
 		return printComparison(c, answers, v.JSON)
 	}
-	known, err := v.relate(batch, push)
-	if err != nil {
+	if err := draft.Prepare(c); err != nil {
 		return err
 	}
-	if err := addEntries(batch, flags, push); err != nil {
+	mistakes, serious := draft.Mistakes()
+	if err := launch.Confirm(c, server, v.Yes, mistakes, serious, "queue it anyway?"); err != nil {
 		return err
 	}
-	if err := v.confirm(batch, push, files.Findings, known); err != nil {
+	if err := draft.ConfirmDeletions(v.Yes.Yes); err != nil {
 		return err
 	}
 	if !v.NodesOnly {
-		if err := install.Rehearse(server.Paths, push, func(step, line string) error { return v.runHere(c, step, line) }); err != nil {
+		if err := install.Rehearse(server.Paths, draft.Push, func(step, line string) error { return v.runHere(c, step, line) }); err != nil {
 			return err
 		}
 	}
-	err = batch.queue(v.waitFlags, v.JSON)
+	err = queueBatch(c, draft.Batch, v.waitFlags, v.JSON)
 	if fault.CodeOf(err) == fault.Unhealthy && v.Check != "" {
 		return fault.Hint(err, "%s\nif a file is wrong, fix it and repeat this push, which replaces the failed one", fault.HintOf(err))
 	}
 	if err != nil || !v.flags().Wanted() || v.Quiet {
 		return err
 	}
-	return noteReplaced(batch)
-}
-
-// confirm points out likely mistakes, and asks about the serious ones. known has the files of the baseline.
-func (v *pushVerb) confirm(b *batch, push *queue.Push, found []lint.Finding, known baseline.Files) error {
-	warnOfLinks(b.ctx, push)
-	strict := found != nil
-	if managed := lists.Filter(push.Items, func(it queue.Item) bool {
-		return it.Kind != queue.ItemParent && lint.Managed(it.Path, it.Content)
-	}); managed != nil {
-		found = append(found, lint.Finding{
-			Detail: "iwx manages these on each server, where they may have to differ: " + pathList(managed),
-			Remedy: "push only your own files; change these with iwx's tools, such as iwx-site edit and iwx-cluster-setup config",
-		})
-	}
-	if err := launch.Confirm(b.ctx, b.server, v.Yes, found, strict, "queue it anyway?"); err != nil {
-		return err
-	}
-
-	// An empty or missing directory is more often a failed checkout or mount than an order to delete everything.
-	filled := lists.Set(lists.Map(push.Items, func(it queue.Item) string { return filepath.Dir(it.Path) }))
-	doubtful := lists.Filter(push.Named(), func(it queue.Item) bool {
-		old, isKnown := known[it.Path]
-		return it.Kind == queue.ItemTree && !filled[it.Path] || it.Kind == queue.ItemGone && (!isKnown || old.Kind.IsDir())
-	})
-	if doubtful == nil {
-		return nil
-	}
-	return b.ctx.Confirm(v.Yes.Yes, "this server has nothing in %s: delete all that the nodes have there?", pathList(doubtful))
-}
-
-func pathList(items []queue.Item) string {
-	return human.JoinAtMost(lists.Map(items, func(it queue.Item) string { return queue.Quote(it.Path) }), 12)
-}
-
-// addEntries adds the push to the batch. Files that are too large for one entry get one each, unless they are in a
-// directory.
-func addEntries(b *batch, flags *commandFlags, push *queue.Push) error {
-	build := func(p *queue.Push) (*queue.Command, error) {
-		argv, env, stdin := p.Command()
-		flags.Env, flags.Rerun = env, true // Repeating a push is safe.
-		return flags.command(b.server, argv, stdin)
-	}
-	whole, err := build(push)
-	if err != nil {
-		return err
-	}
-	if err = b.add(whole); err == nil || len(push.Named()) == 1 && push.Named()[0].Kind == queue.ItemFile {
-		return err
-	}
-	if push.IsUndo() || slices.ContainsFunc(push.Named(), func(it queue.Item) bool { return it.Kind.IsDir() }) {
-		return install.ErrTooLarge()
-	}
-	b.ctx.Warnf("the files exceed %s together, so each is a separate entry, with its own check and reload", human.Size(queue.MaxBody))
-	b.drafts = nil
-	for _, file := range push.Named() {
-		part := *push
-		part.Items = lists.Filter(push.Items, func(it queue.Item) bool { return host.Within(file.Path, it.Path) })
-		command, err := build(&part)
-		if err == nil {
-			err = b.add(command)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// warnOfLinks warns if symbolic links lead to files that are not pushed with them.
-func warnOfLinks(c *cli.Context, push *queue.Push) {
-	var outside []string
-	covers := push.Covers()
-	for _, it := range push.Items {
-		if it.Kind != queue.ItemLink {
-			continue
-		}
-		target := string(it.Content)
-		if !filepath.IsAbs(target) {
-			target = filepath.Join(filepath.Dir(it.Path), target)
-		}
-		if !covers(filepath.Clean(target)) {
-			outside = append(outside, queue.Quote(it.Path))
-		}
-	}
-	if outside != nil {
-		c.Warnf("these symbolic links are copied without their targets: %s", human.JoinAtMost(outside, 3))
-		c.Hint("to copy the targets instead, add --follow-links")
-	}
+	return draft.NoteReplaced(c)
 }
 
 // runHere runs the command line of a step on the manager, nothing for "".
@@ -202,7 +92,7 @@ func (v *pushVerb) runHere(c *cli.Context, step, line string) (err error) {
 		defer kept.Close()
 		defer func() {
 			if err != nil {
-				_, _ = io.Copy(c.Stderr, io.NewSectionReader(kept, 0, maxAnswer))
+				_, _ = io.Copy(c.Stderr, io.NewSectionReader(kept, 0, adhoc.MaxAnswer))
 			}
 		}()
 		out = kept
@@ -210,31 +100,6 @@ func (v *pushVerb) runHere(c *cli.Context, step, line string) (err error) {
 	if err := shell(c, line, out, out); err != nil {
 		return fault.Hint(fault.New(fault.Failed, "the %s command failed on this server, so nothing was queued: %w", step, err),
 			"fix the file, or use --nodes-only if it is only meant for the nodes")
-	}
-	return nil
-}
-
-// keptIn returns the directory in which nodes keep the files that a push has replaced.
-func keptIn(op queue.OpID) string { return install.KeptIn(host.At(""), op) }
-
-// noteReplaced names the nodes on which the finished push has replaced files, since those may have been edited there.
-func noteReplaced(b *batch) error {
-	for i := range b.drafts {
-		op := queue.OpID{Epoch: b.first.Epoch, Seq: b.first.Seq + uint64(i)}
-		attempts, err := b.server.Store.LastAttempts(b.ctx, op)
-		if err != nil {
-			return err
-		}
-		var names []string
-		for _, n := range b.nodes {
-			a := lists.Find(attempts, func(a state.Attempt) bool { return a.Node == n.ID })
-			if a != nil && bytes.Contains(slices.Concat(a.Stdout.Head, a.Stdout.Tail), []byte(keptIn(op)+"/")) {
-				names = append(names, n.Name)
-			}
-		}
-		if names != nil {
-			b.ctx.Notef("replaced files are kept in %s on %s", keptIn(op), human.JoinAtMost(names, 12))
-		}
 	}
 	return nil
 }

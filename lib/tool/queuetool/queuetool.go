@@ -11,6 +11,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
+	"iwx/lib/ops/queue/entries"
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/tool/view"
@@ -121,14 +122,14 @@ func complete(c *cli.Context, kind string) []cli.Candidate {
 	if kind == "entry" || kind == "held" {
 		helds, _ := server.Store.HeldCommands(c) // after an error, there is less to complete
 		for i := range helds {
-			list = append(list, cli.Candidate{Value: heldName(helds[i].ID), Help: commandLine(helds[i].Body)})
+			list = append(list, cli.Candidate{Value: entries.HeldName(helds[i].ID), Help: entries.CommandLine(helds[i].Body)})
 		}
 	}
 	if kind == "entry" {
 		newest := state.EntryFilter{Kind: queue.KindCommand, Newest: true, Limit: completeEntries}
 		first := len(list)
 		_ = server.Store.Entries(c, newest, func(r *queue.Record) error {
-			list = append(list, cli.Candidate{Value: fmt.Sprint(r.Seq), Help: commandLine(r.Body)})
+			list = append(list, cli.Candidate{Value: fmt.Sprint(r.Seq), Help: entries.CommandLine(r.Body)})
 			return nil
 		})
 		slices.Reverse(list[first:])

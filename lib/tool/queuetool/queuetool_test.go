@@ -10,32 +10,8 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/local/held"
 	"iwx/lib/state"
-	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 )
-
-func TestParseEntry(t *testing.T) {
-	tests := []struct {
-		in   string
-		want entryName
-		ok   bool
-	}{
-		{"42", entryName{seq: 42}, true},
-		{"h3", entryName{held: 3}, true},
-		{"2:42", entryName{seq: 42, epoch: 2}, true},
-		{in: ""}, {in: "0"}, {in: "-1"}, {in: "h"}, {in: "h0"}, {in: "h-1"}, {in: "2:"}, {in: ":4"}, {in: "2:0"}, {in: "forty"},
-		{in: "18446744073709551615"}, {in: "42 "},
-	}
-	for _, tt := range tests {
-		got, err := parseEntry(tt.in)
-		if (err == nil) != tt.ok || tt.ok && got != tt.want {
-			t.Errorf("parseEntry(%q) = %+v, %v", tt.in, got, err)
-		}
-		if err != nil && fault.CodeOf(err) != fault.Usage {
-			t.Errorf("parseEntry(%q): code %d", tt.in, fault.CodeOf(err))
-		}
-	}
-}
 
 func TestArgumentsKeepTheirBytes(t *testing.T) {
 	r := newRig(t, "web1")

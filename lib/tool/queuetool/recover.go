@@ -1,17 +1,14 @@
 package queuetool
 
 import (
-	"cmp"
-	"errors"
-	"fmt"
 	"slices"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
-	"iwx/lib/cluster/statebackup"
 	"iwx/lib/local"
+	"iwx/lib/ops/queue/entries"
 	"iwx/lib/queue"
-	"iwx/lib/sys/fault"
+	"iwx/lib/state"
 	"iwx/lib/sys/lists"
 )
 
@@ -21,16 +18,6 @@ type recoverVerb struct {
 	DryRun bool   `help:"Only show what would be recovered."`
 }
 
-// errNoKey ends a recovery that needs the recovery key: nobody is asked while others wait to
-// write.
-var errNoKey = errors.New("the recovery key is needed")
-
-// Whether state.Store.Recover rolls everything back.
-const (
-	dryRun  = true
-	forReal = false
-)
-
 // Run recovers the records that a restored manager has lost, from the copies that its nodes have sent. It
 // does a dry run, asks for confirmation, and then puts them back into the log. A second run finds
 // nothing.
@@ -39,101 +26,23 @@ func (v *recoverVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	nodes, err := server.Store.Statuses(c)
-	if err != nil {
-		return err
-	}
-	server.WarnIfDown(idle)
-	names := map[string]string{}
-	for i := range nodes {
-		n := &nodes[i]
-		names[n.ID] = n.Name
-		switch {
-		case n.QueueState() == cluster.StateUnreachable:
-			c.Warnf("node %s is unreachable and may have entries that no other node has", n.Name)
-		case n.Diverged() && (n.Tail.First == 0 || n.Tail.Last.Seq < n.Status.Head && !n.Tail.Accepted):
-			return notSent(n)
-		}
-	}
-
-	// Do a dry run. Ask for the recovery key only if it is needed, and outside the transaction.
-	at, who := c.Now().UnixMilli(), server.Operator()
-	var key string
-	unseal := func(sealed []byte) ([]byte, error) {
-		if key == "" {
-			return nil, errNoKey
-		}
-		return statebackup.Unseal(key, sealed)
-	}
-	plan, err := server.Store.Recover(c, at, who, dryRun, unseal)
-	if errors.Is(err, errNoKey) {
-		if key, err = local.RecoveryKey(c, v.Key); err != nil {
-			return err
-		}
-		plan, err = server.Store.Recover(c, at, who, dryRun, unseal)
-	}
-	if away := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.NotConnected() }); plan == nil && err == nil && away >= 0 {
-		return fault.Hint(fault.New(fault.Busy, "nothing to recover yet: node %s has not connected since this manager was restored", nodes[away].Name),
-			"try again once it has connected: iwx-node status\nif it is gone for good: iwx-node delete %s", nodes[away].Name)
-	}
-	if plan == nil && err == nil {
-		c.Notef("nothing to recover: no reachable node has entries that the manager is missing")
-		return nil
-	}
-	if plan == nil {
-		return err
-	}
-	if plan.FirstLostChange > 0 {
-		c.Warnf("sites, policies and all other state will be as they were before record %d: no reachable node has that change", plan.FirstLostChange)
-		c.Notef("hint: first bring the offline nodes back, or restore a newer backup from the copies on the nodes")
-	}
-	// List the records for --dry-run, and also if the dry run has failed.
-	if v.DryRun || err != nil {
-		rows := make([]lostEntry, len(plan.Records))
-		for i := range plan.Records {
-			rows[i] = newLostEntry(&plan.Records[i], nodes)
-			if slices.Contains(plan.Lost, plan.Records[i].Seq) {
-				rows[i].what = "(lost: no reachable node has its contents)"
-			}
-		}
-		return cmp.Or(lostTable().Write(c, cli.Output{}, rows), err)
-	}
-	if err := c.Confirm(v.Yes.Yes, "recover %s from %s?", recordRange(plan.Records), names[plan.Node]); err != nil {
-		return err
-	}
-
-	// Put the settings back first: from then on, iwx-queued may record them again.
-	if err := local.PutSettingsBack(c, server.Paths.Config, plan.Settings); err != nil {
-		return err
-	}
-	done, err := server.Store.Recover(c, at, who, forReal, unseal)
-	if err != nil || done == nil {
-		return err
-	}
-	server.Poke()
-	c.Notef("recovered %s, from %s; starting epoch %d", recordRange(done.Records), names[done.Node], done.Epoch)
-	for _, seq := range done.Lost {
-		c.Warnf("entry %d is lost and counts as cancelled: no reachable node has its contents", seq)
-	}
-	for _, id := range done.Others {
-		c.Warnf("node %s has different entries and remains diverged", names[id])
-		c.Notef("hint: to discard its entries: iwx-queue accept %s", names[id])
-	}
-	return nil
+	return entries.Recover(c, server, entries.RecoverOptions{
+		DryRun: v.DryRun, Yes: v.Yes.Yes,
+		Key:  func() (string, error) { return local.RecoveryKey(c, v.Key) },
+		Show: func(plan *state.Recovery, nodes []cluster.Node) error { return printRecovery(c, plan, nodes) },
+	})
 }
 
-func notSent(n *cluster.Node) error {
-	return fault.Hint(fault.New(fault.Busy, "node %s has not finished sending the entries that this manager is missing", n.Name),
-		"try again in a moment, or check the journal on %[1]s: journalctl -u iwx-queued\nif it never sends them: iwx-node delete %[1]s", n.Name)
-}
-
-// recordRange is "3 records, 41-43".
-func recordRange(records []queue.Record) string {
-	first, last := records[0].Seq, records[len(records)-1].Seq
-	if first == last {
-		return fmt.Sprintf("1 record, %d", first)
+// printRecovery lists the records that a recovery would bring back.
+func printRecovery(c *cli.Context, plan *state.Recovery, nodes []cluster.Node) error {
+	rows := make([]lostEntry, len(plan.Records))
+	for i := range plan.Records {
+		rows[i] = newLostEntry(&plan.Records[i], nodes)
+		if slices.Contains(plan.Lost, plan.Records[i].Seq) {
+			rows[i].what = "(lost: no reachable node has its contents)"
+		}
 	}
-	return fmt.Sprintf("%d records, %d-%d", len(records), first, last)
+	return lostTable().Write(c, cli.Output{}, rows)
 }
 
 // lostEntry is an entry that nodes have and the manager lacks.
@@ -181,7 +90,7 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	nodes, err := v.choose(c, server)
+	nodes, err := entries.WithLostEntries(c, server, cluster.Selection{Include: v.Node, Exclude: v.Exclude})
 	if err != nil {
 		return err
 	}
@@ -189,7 +98,7 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 		c.Notef("nothing to discard: no node has entries that the manager is missing")
 		return nil
 	}
-	server.WarnIfDown(idle)
+	server.WarnIfDown(entries.WhileIdle)
 
 	// Print what each node would give up.
 	for i := range nodes {
@@ -205,7 +114,7 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 			continue
 		}
 		rows := lists.Map(records, func(r queue.Record) lostEntry { return newLostEntry(&r, []cluster.Node{*n}) })
-		c.Printf("%s has %s\n", n.Name, recordRange(records))
+		c.Printf("%s has %s\n", n.Name, entries.RecordRange(records))
 		if err := lostTable().Write(c, cli.Output{}, rows); err != nil {
 			return err
 		}
@@ -213,46 +122,5 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 	if v.DryRun {
 		return nil
 	}
-	if err := c.Confirm(v.Yes.Yes, "discard the entries on %s that this manager is missing? Their effects will not be undone", nameList(nodes)); err != nil {
-		return err
-	}
-	if err := server.Store.Accept(c, lists.Map(nodes, idOf), c.Now().UnixMilli(), server.Operator()); err != nil {
-		return err
-	}
-	server.Poke()
-	for i := range nodes {
-		n := &nodes[i]
-		if n.Tail.First == 0 {
-			c.Notef("the queue continues without %s; if it has entries that the manager lost, it will drop them when it connects", n.Name)
-			continue
-		}
-		when := ""
-		if n.QueueState() == cluster.StateUnreachable {
-			when = " once it is back"
-		}
-		c.Notef("%s will drop its entries from %d onwards and continue from there%s", n.Name, n.Tail.First, when)
-	}
-	return nil
-}
-
-// choose returns the named nodes, or else all, that have lost entries to give up. It fails for a node that
-// has not sent them yet, and for a named node that has none.
-func (v *acceptVerb) choose(c *cli.Context, server *local.Server) ([]cluster.Node, error) {
-	selection := cluster.Selection{Include: v.Node, Exclude: v.Exclude}
-	nodes, err := statusesOf(c, server, selection)
-	var chosen []cluster.Node
-	for i := range nodes {
-		n := &nodes[i]
-		switch {
-		case n.MayHoldLostRecords():
-			chosen = append(chosen, *n)
-		case n.Diverged() && n.Tail.Accepted:
-			c.Notef("%s is already dropping its entries", n.Name)
-		case n.Diverged():
-			return nil, notSent(n)
-		case selection.Names(n.Name):
-			return nil, fault.Hint(fault.New(fault.Failed, "node %s has nothing to discard: it is %s", n.Name, n.QueueState()), "iwx-queue status")
-		}
-	}
-	return chosen, err
+	return entries.Accept(c, server, nodes, v.Yes.Yes)
 }

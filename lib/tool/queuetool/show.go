@@ -12,6 +12,8 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/local/held"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/queue/entries"
+	"iwx/lib/ops/queue/pushes"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/state"
@@ -81,7 +83,9 @@ func showTable() cli.Table[shown] {
 			return q.Timeout
 		})},
 		{Name: "rerun", Value: ofCommand(func(q *queue.Command) any { return q.Rerun })},
-		{Name: "cancelled", Value: func(s shown) any { return view.UnlessNil(s.void, func(v *state.Void) any { return saidBy(v) }) }},
+		{Name: "cancelled", Value: func(s shown) any {
+			return view.UnlessNil(s.void, func(v *state.Void) any { return entries.DescribeVoid(v) })
+		}},
 		{Name: "epoch", Value: func(s shown) any { return view.UnlessNil(s.record, func(r *queue.Record) any { return r.Epoch }) }},
 		{Name: "hash", Value: func(s shown) any {
 			return view.UnlessNil(s.record, func(r *queue.Record) any { return r.Hash.String() })
@@ -89,23 +93,14 @@ func showTable() cli.Table[shown] {
 	}}
 }
 
-// saidBy says who has skipped, completed or cancelled an entry, when and why: "by root at TIME: REASON".
-func saidBy(v *state.Void) string {
-	said := fmt.Sprintf("by %s at %s", v.Who, time.UnixMilli(v.At).Local().Format(time.DateTime))
-	if v.Reason != "" {
-		said += ": " + v.Reason
-	}
-	return said
-}
-
 // Run shows the entry, and its state and output on each node.
 func (v *showVerb) Run(c *cli.Context, server anyServer) error {
-	f, err := loadFleet(c, server.Server, cluster.Selection{})
+	f, err := entries.LoadFleet(c, server.Server, cluster.Selection{})
 	if err != nil {
 		return err
 	}
 	separator := ""
-	return forEntries(c, server.Server, v.Entry, func(name entryName) error {
+	return entries.Each(c, server.Server, v.Entry, func(name entries.Name) error {
 		if v.Output.Human() {
 			c.Printf("%s", human.Text(separator))
 			separator = "\n"
@@ -115,11 +110,11 @@ func (v *showVerb) Run(c *cli.Context, server anyServer) error {
 }
 
 // entry shows one entry.
-func (v *showVerb) entry(c *cli.Context, server anyServer, f *fleet, name entryName) error {
-	if name.held != 0 {
-		return v.held(c, server.Server, f, name.held)
+func (v *showVerb) entry(c *cli.Context, server anyServer, f *entries.Fleet, name entries.Name) error {
+	if name.Held != 0 {
+		return v.held(c, server.Server, f, name.Held)
 	}
-	r, targets, err := findCommand(c, server.Server, name)
+	r, targets, err := entries.FindCommand(c, server.Server, name)
 	if err != nil {
 		return err
 	}
@@ -139,14 +134,14 @@ func (v *showVerb) entry(c *cli.Context, server anyServer, f *fleet, name entryN
 	if err != nil {
 		return err
 	}
-	p := f.progress(targets, r.Seq, voids, attempts)
+	p := f.Progress(targets, r.Seq, voids, attempts)
 	s := &shown{
-		record: r, name: fmt.Sprint(r.Seq), state: p.mark(v.Output.Human()), total: p.total, done: p.done,
-		targets: targetNames(targets, names), nodes: f.entryStates(r, targets, voids, attempts, turns, names),
+		record: r, name: fmt.Sprint(r.Seq), state: progressMark(p, v.Output.Human()), total: p.Total, done: p.Done,
+		targets: targetNames(targets, names), nodes: entryStates(f, r, targets, voids, attempts, turns, names),
 	}
 	s.command, s.line = decodeCommand(r.Body, r.Erased)
 	if v.Text {
-		f.addRunning(c, server.Server, r, s.nodes)
+		addRunning(c, server.Server, f, r, s.nodes)
 	}
 	s.stub, _ = queue.DecodeCommand(r.Stub) // Most entries have none.
 	for i := range voids {
@@ -163,13 +158,13 @@ func decodeCommand(body []byte, erased bool) (*queue.Command, string) {
 	if erased {
 		return nil, "(erased: all nodes have run it)"
 	}
-	command, _ := queue.DecodeCommand(body) // commandLine describes the error.
-	return command, commandLine(body)
+	command, _ := queue.DecodeCommand(body) // entries.CommandLine describes the error.
+	return command, entries.CommandLine(body)
 }
 
 // held shows a held command.
-func (v *showVerb) held(c *cli.Context, server *local.Server, f *fleet, id int64) error {
-	h, err := findHeld(c, server, id)
+func (v *showVerb) held(c *cli.Context, server *local.Server, f *entries.Fleet, id int64) error {
+	h, err := entries.FindHeld(c, server, id)
 	if err != nil {
 		return err
 	}
@@ -177,8 +172,8 @@ func (v *showVerb) held(c *cli.Context, server *local.Server, f *fleet, id int64
 	if err != nil {
 		return err
 	}
-	s := &shown{name: heldName(id), state: heldState(h), targets: targetNames(h.Targets, names), held: h}
-	s.total = f.progress(h.Targets, unnumbered, nil, nil).total
+	s := &shown{name: entries.HeldName(id), state: heldState(h), targets: targetNames(h.Targets, names), held: h}
+	s.total = f.Progress(h.Targets, entries.Unnumbered, nil, nil).Total
 	s.command, s.line = decodeCommand(h.Body, false)
 	return v.write(c, s)
 }
@@ -191,7 +186,7 @@ func (v *showVerb) write(c *cli.Context, s *shown) error {
 		if s.record == nil || s.command == nil || s.command.Push() == nil {
 			return nil
 		}
-		return keptIn(s.record.OpID)
+		return pushes.KeptIn(s.record.OpID)
 	}}
 	if !v.Output.Human() || v.Output.Columns != nil {
 		if v.Text && (!v.Output.JSON || v.Output.Columns != nil && !slices.Contains(v.Output.Columns, "replays")) {
@@ -255,14 +250,14 @@ type replayed struct {
 // entryStates returns the state of the entry r on each target node, then on the other nodes that have
 // tried it, such as former ones. attempts has the last attempt of each node, turns their progress in a
 // rolling entry, and names their names by id.
-func (f *fleet) entryStates(r *queue.Record, t queue.Targets, voids []state.Void, attempts []state.Attempt, turns []cluster.Turn, names map[string]string) []replayed {
+func entryStates(f *entries.Fleet, r *queue.Record, t queue.Targets, voids []state.Void, attempts []state.Attempt, turns []cluster.Turn, names map[string]string) []replayed {
 	last := map[string]*tried{}
 	for _, a := range attempts {
 		last[a.Node] = &tried{Attempt: a, node: names[a.Node]}
 	}
 	var list []replayed
-	for i := range f.nodes {
-		n := &f.nodes[i]
+	for i := range f.Nodes {
+		n := &f.Nodes[i]
 		if t.Include(n.ID, n.Start, r.Seq) {
 			p := newReplayed(n, r.Seq, await.VoidOf(voids, n.ID), last[n.ID])
 			if t.Rolling > 0 && n.Start <= r.Seq {
@@ -309,7 +304,7 @@ func newReplayed(n *cluster.Node, seq uint64, void *state.Void, last *tried) rep
 		latest = &last.Attempt
 	}
 	switch {
-	case n.Settled(seq) && hasReplayed(n, void, latest):
+	case n.Settled(seq) && entries.HasReplayed(n, void, latest):
 		p.mark = human.Mark{Text: "done", Level: human.Good}
 	case void != nil && n.Status.Running == seq:
 		p.mark = human.Mark{Text: "running, then " + string(void.Disposition), Level: human.Warn}
@@ -329,7 +324,7 @@ func newReplayed(n *cluster.Node, seq uint64, void *state.Void, last *tried) rep
 		p.mark = human.Mark{Text: waits}
 	}
 	if void != nil {
-		p.Said = saidBy(void)
+		p.Said = entries.DescribeVoid(void)
 	}
 	return p
 }

@@ -10,9 +10,9 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/queue/entries"
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/wait"
 	"iwx/lib/tool/view"
 )
 
@@ -32,7 +32,7 @@ func (v *waitVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	server.WarnIfDown(idle)
+	server.WarnIfDown(entries.WhileIdle)
 	w := await.Flags{Asked: true, Timeout: v.Timeout, Patient: v.Text}
 	if v.Entry == "" {
 		last, err := server.Store.LastEntry(c)
@@ -41,43 +41,20 @@ func (v *waitVerb) Run(c *cli.Context) error {
 		}
 		return w.Settle(c, server, last, queue.Targets{Scope: queue.ScopeBaseline})
 	}
-	names, err := findEntries(c, server, v.Entry)
+	names, err := entries.Find(c, server, v.Entry)
 	if err != nil {
 		return err
 	}
-	if names[0].held != 0 {
+	if names[0].Held != 0 {
 		return fault.Hint(fault.New(fault.Failed, "%s is held: it is not queued for any node yet", v.Entry), "iwx-queue release %s", v.Entry)
 	}
-	err = v.waitFor(c, server, w, names)
+	err = entries.Wait(c, server, w, names)
 	for _, name := range names {
 		if v.Text && c.Err() == nil {
-			err = cmp.Or(err, printOutput(c, server, name.seq, nil, len(names) > 1))
+			err = cmp.Or(err, printOutput(c, server, name.Seq, nil, len(names) > 1))
 		}
 	}
 	return err
-}
-
-// waitFor waits for the entries, with one time limit for all.
-func (v *waitVerb) waitFor(c *cli.Context, server *local.Server, w await.Flags, names []entryName) error {
-	// Nodes replay in order, so the last entry for each set of nodes stands for the earlier ones.
-	seen, spent := map[string]bool{}, wait.Stopwatch()
-	for _, name := range slices.Backward(names) {
-		r, targets, err := findRecord(c, server, name)
-		if err != nil {
-			return err
-		}
-		if seen[string(r.Targets)] {
-			continue
-		}
-		if len(seen) > 0 && v.Timeout > 0 {
-			w.Timeout = max(v.Timeout-spent(), time.Millisecond)
-		}
-		seen[string(r.Targets)] = true
-		if err := w.Settle(c, server, r.Seq, targets); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 type statusVerb struct {
@@ -94,12 +71,12 @@ func (v *statusVerb) Run(c *cli.Context, server anyServer) error {
 		return err
 	}
 	if selection := (cluster.Selection{Include: v.Nodes, Exclude: v.Exclude}); !selection.IsZero() {
-		f, err := loadFleet(c, server.Server, selection)
+		f, err := entries.LoadFleet(c, server.Server, selection)
 		if err != nil {
 			return err
 		}
 		rows = slices.DeleteFunc(rows, func(r nodestatus.Row) bool {
-			return !slices.ContainsFunc(f.nodes, func(n cluster.Node) bool { return n.Name == r.Name })
+			return !slices.ContainsFunc(f.Nodes, func(n cluster.Node) bool { return n.Name == r.Name })
 		})
 	}
 	return view.Nodes(c, server.Server, v.Output, rows)

@@ -1,6 +1,7 @@
-package queuetool
+package entries
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/queue"
 	"iwx/lib/queue/lint"
 	"iwx/lib/sys/atomicfile"
@@ -16,34 +18,34 @@ import (
 	"iwx/lib/sys/lists"
 )
 
-// shareDirectory gives a command of iwx-queue run the current directory if it depends on that, so that it means the same
+// ShareDirectory gives a command of iwx-queue run the current directory if it depends on that, so that it means the same
 // on the nodes as here. Other commands run in / there: the directory in which the operator happens to be may not exist.
 // It returns a finding if nodes lack the file that the command uses.
-func shareDirectory(b *batch, command *queue.Command) ([]lint.Finding, error) {
+func (b *Batch) ShareDirectory(ctx context.Context, command *queue.Command) ([]lint.Finding, error) {
 	dir, err := os.Getwd()
 	name := relativeName(command.Argv)
 	if err != nil || dir == "/" || name == "" {
 		return nil, nil
 	}
 	command.Dir = dir
-	b.ctx.Notef("the command uses %s, so the nodes will run it in %s too", queue.Quote(name), queue.Quote(dir))
+	b.Server.Notef("the command uses %s, so the nodes will run it in %s too", queue.Quote(name), queue.Quote(dir))
 	path := filepath.Join(dir, name)
 	if !atomicfile.Exists(path) { // the command creates it
 		path = dir
 	}
 
 	// A node that is behind may still get the file from an earlier entry.
-	last, err := b.server.Store.LastEntry(b.ctx)
-	current := lists.Filter(b.nodes, func(n cluster.Node) bool { return n.Settled(last) })
+	last, err := b.Server.Store.LastEntry(ctx)
+	current := lists.Filter(b.Nodes, func(n cluster.Node) bool { return n.Settled(last) })
 	if err != nil || current == nil {
 		return nil, err
 	}
-	answers, err := askNodes(b.ctx, b.server, current, 5*time.Second, nil, "test", "-d", dir, "-a", "-e", path)
-	lacking := lists.Filter(answers, func(a answer) bool { return a.Outcome == cluster.OutcomeFailed && a.Code == 1 })
+	answers, err := adhoc.Ask(ctx, b.Server, current, 5*time.Second, nil, "test", "-d", dir, "-a", "-e", path)
+	lacking := lists.Filter(answers, func(a adhoc.Answer) bool { return a.Outcome == cluster.OutcomeFailed && a.Code == 1 })
 	if err != nil || lacking == nil {
 		return nil, err
 	}
-	names := human.JoinAtMost(lists.Map(lacking, func(a answer) string { return a.Server }), 12)
+	names := human.JoinAtMost(lists.Map(lacking, func(a adhoc.Answer) string { return a.Server }), 12)
 	return []lint.Finding{{
 		Name:   "cwd",
 		Detail: fmt.Sprintf("%s is missing on %s, where the command would probably fail", queue.Quote(path), names),

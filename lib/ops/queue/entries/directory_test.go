@@ -1,4 +1,4 @@
-package queuetool
+package entries
 
 import (
 	"os"

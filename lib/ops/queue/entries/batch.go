@@ -1,0 +1,100 @@
+package entries
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"iwx/lib/cluster"
+	"iwx/lib/local"
+	"iwx/lib/queue"
+	"iwx/lib/state"
+)
+
+// MaxBatch limits the commands that are queued together, and the entries in a range.
+const MaxBatch = 100_000
+
+// WhileIdle says what becomes of the queue while the manager's daemon is not running; see local.Server.WarnIfDown.
+const WhileIdle = "nodes will replay entries once it is running"
+
+// Batch is a list of entries for the same nodes, which are queued together or not at all.
+type Batch struct {
+	Server  *local.Server
+	Targets queue.Targets
+	Nodes   []cluster.Node // the members among the targets, as state.Store.Positions has them
+	Drafts  []state.Draft
+	Voids   []state.Draft     // appended after the entries, in the same transaction
+	Retry   map[string]uint64 // halted nodes that try their entry again afterwards, by ID
+	Remarks []string          // printed after the numbers
+	Quiet   bool              // only warnings are printed
+	First   queue.OpID        // the number of the first entry, once it is queued
+}
+
+// NewBatch returns an empty batch for the audience. It fails if that names an unknown node.
+func NewBatch(ctx context.Context, server *local.Server, audience Audience) (*Batch, error) {
+	members, err := server.Store.Positions(ctx)
+	if err != nil {
+		return nil, err
+	}
+	targets, nodes, err := audience.targets(members)
+	return &Batch{Server: server, Targets: targets, Nodes: nodes}, err
+}
+
+// Add appends a command to the batch. It fails if the command is too large for an entry.
+func (b *Batch) Add(command *queue.Command) error {
+	body, err := command.Encode()
+	b.Drafts = append(b.Drafts, state.Draft{Kind: queue.KindCommand, Targets: b.Targets, Body: body, Sensitive: command.Sensitive})
+	return err
+}
+
+// Queue appends the entries to the log in one transaction, wakes the daemon, and says what it has queued.
+func (b *Batch) Queue(ctx context.Context) error {
+	first, err := b.Server.Store.Append(ctx, slices.Concat(b.Drafts, b.Voids)...)
+	if err != nil {
+		return err
+	}
+	b.First = first
+	if len(b.Retry) > 0 {
+		if err := b.Server.Store.Retry(ctx, b.Retry, b.Server.Now()); err != nil {
+			b.Server.Warnf("the halted nodes will only retry at their usual time: %v", err)
+		}
+	}
+	b.Server.Poke()
+	b.announce("queued as " + b.Numbers())
+	return nil
+}
+
+// Last returns the number of the last entry of a queued batch.
+func (b *Batch) Last() uint64 { return b.First.Seq + uint64(len(b.Drafts)) - 1 }
+
+// Numbers returns the numbers of a queued batch, such as "42" or "42-45".
+func (b *Batch) Numbers() string {
+	if b.Last() > b.First.Seq {
+		return fmt.Sprintf("%d-%d", b.First.Seq, b.Last())
+	}
+	return fmt.Sprint(b.First.Seq)
+}
+
+// announce prints what was queued, and for which nodes.
+func (b *Batch) announce(what string) {
+	switch {
+	case b.Quiet:
+		b.Remarks = nil
+	case b.Targets.Scope == queue.ScopeBaseline && len(b.Nodes) == 0:
+		b.Server.Notef("%s for nodes that join later", what)
+	case b.Targets.Scope == queue.ScopeBaseline:
+		b.Server.Notef("%s for %s%s, and those that join later", what, CountNodes(len(b.Nodes)), AtATime(b.Targets))
+	case len(b.Nodes) > 0:
+		b.Server.Notef("%s for %s%s", what, CountNodes(len(b.Nodes)), AtATime(b.Targets))
+	default:
+		b.Server.Notef("%s", what)
+		b.Server.Warnf("there are no nodes yet, and nodes that join later will not replay it")
+		b.Server.Notef("hint: to include future nodes, queue it again with --baseline")
+	}
+	for _, remark := range b.Remarks {
+		b.Server.Notef("%s", remark)
+	}
+	if len(b.Nodes) > 0 {
+		b.Server.WarnIfDown(WhileIdle)
+	}
+}

@@ -1,0 +1,148 @@
+package entries
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"iwx/lib/local"
+	"iwx/lib/queue"
+	"iwx/lib/state"
+	"iwx/lib/sys/fault"
+)
+
+// Name is an entry as the operator writes it: its number in the log, EPOCH:SEQ, or h and a number for a held command.
+type Name struct {
+	Held  int64  // the number of a held command, or 0
+	Seq   uint64 // the number in the log, unless it is held
+	Epoch uint64 // 0 matches any epoch
+}
+
+// parseEntry reads the name of an entry: "42", "1:42" with its epoch, or "h1" for a held command.
+func parseEntry(s string) (Name, error) {
+	if number, isHeld := strings.CutPrefix(s, "h"); isHeld {
+		id, err := strconv.ParseInt(number, 10, 64)
+		if err == nil && id > 0 {
+			return Name{Held: id}, nil
+		}
+	} else if strings.Contains(s, ":") {
+		op, err := queue.ParseOpID(s)
+		return Name{Seq: op.Seq, Epoch: op.Epoch}, err
+	} else if seq, err := strconv.ParseUint(s, 10, 63); err == nil && seq > 0 {
+		return Name{Seq: seq}, nil
+	}
+	return Name{}, fault.Hint(fault.New(fault.Usage, "invalid entry %q: expected 42, 42-45, h1 (a held command) or 1:42 (with an epoch)", s), "iwx-queue list")
+}
+
+// ParseRange reads an entry or a range: "42-45", "1:42-45" or "h1-h3". It returns the first and the last entry.
+func ParseRange(s string) (first, last Name, err error) {
+	from, to, isRange := strings.Cut(s, "-")
+	if !isRange || from == "" || to == "" {
+		first, err = parseEntry(s)
+		return first, first, err
+	}
+	if first, err = parseEntry(from); err != nil {
+		return first, last, err
+	}
+	if last, err = parseEntry(to); err != nil {
+		return first, last, err
+	}
+	last.Epoch = cmp.Or(last.Epoch, first.Epoch)
+	switch {
+	case (first.Held == 0) != (last.Held == 0) || last.Seq < first.Seq || last.Held < first.Held || last.Epoch != first.Epoch:
+		err = fault.New(fault.Usage, "invalid range %q: expected the lower number first, as in 42-45, 1:42-45 or h1-h3", s)
+	case last.Seq-first.Seq >= MaxBatch:
+		err = fault.New(fault.Usage, "the range %s exceeds the limit of %d entries", s, MaxBatch)
+	}
+	return first, last, err
+}
+
+// Find returns the entries that an argument names, in order, and at least one. From a range it omits the records
+// that are not commands, and the held commands that are gone.
+func Find(ctx context.Context, server *local.Server, s string) (names []Name, err error) {
+	first, last, err := ParseRange(s)
+	if err != nil || first == last {
+		return []Name{first}, err
+	}
+	if first.Held != 0 {
+		var helds []state.Held
+		helds, err = server.Store.HeldCommands(ctx)
+		for _, h := range helds {
+			if first.Held <= h.ID && h.ID <= last.Held {
+				names = append(names, Name{Held: h.ID})
+			}
+		}
+	} else if _, _, err = FindRecord(ctx, server, last); err == nil {
+		filter := state.EntryFilter{Kind: queue.KindCommand, After: first.Seq - 1, Last: last.Seq}
+		err = server.Store.Entries(ctx, filter, func(r *queue.Record) error {
+			names = append(names, Name{Seq: r.Seq, Epoch: first.Epoch})
+			return nil
+		})
+	}
+	if err == nil && names == nil {
+		err = fault.Hint(fault.New(fault.Failed, "there are no entries in the range %s", s), "iwx-queue list --all")
+	}
+	return names, err
+}
+
+// Each calls do for each entry that an argument names, until that fails.
+func Each(ctx context.Context, server *local.Server, s string, do func(Name) error) error {
+	names, err := Find(ctx, server, s)
+	for i := 0; err == nil && i < len(names); i++ {
+		err = do(names[i])
+	}
+	return err
+}
+
+// HeldName returns the name of a held command, such as "h1".
+func HeldName(id int64) string { return fmt.Sprintf("h%d", id) }
+
+// FindRecord returns the record and its targets.
+func FindRecord(ctx context.Context, server *local.Server, name Name) (*queue.Record, queue.Targets, error) {
+	r, err := server.Store.Record(ctx, name.Seq)
+	if err != nil {
+		return nil, queue.Targets{}, err
+	}
+	if name.Epoch != 0 && name.Epoch != r.Epoch {
+		return nil, queue.Targets{}, fault.Hint(fault.New(fault.Failed, "entry %d belongs to epoch %d, not %d", r.Seq, r.Epoch, name.Epoch), "iwx-queue show %s", r.OpID)
+	}
+	targets, err := queue.DecodeTargets(r.Targets)
+	return r, targets, err
+}
+
+// FindCommand is FindRecord, and fails for a record that is not a command.
+func FindCommand(ctx context.Context, server *local.Server, name Name) (*queue.Record, queue.Targets, error) {
+	r, targets, err := FindRecord(ctx, server, name)
+	if err == nil && (r.Kind != queue.KindCommand || r.IsChange()) {
+		err = fault.Hint(fault.New(fault.Failed, "entry %d is not a command but an internal %s record", r.Seq, r.KindName()), "iwx-queue log")
+	}
+	return r, targets, err
+}
+
+// CommandLine returns the command in the body of a record on one line, or a remark in parentheses if it
+// cannot be decoded. The body is nil for a command of another node, and for an erased one.
+func CommandLine(body []byte) string {
+	if body == nil {
+		return "(not kept here)"
+	}
+	command, err := queue.DecodeCommand(body)
+	if errors.Is(err, queue.ErrNewer) {
+		return "(" + queue.ErrNewer.Error() + ")"
+	}
+	if err != nil {
+		return "(" + err.Error() + ")"
+	}
+	return command.String()
+}
+
+// PushOf returns the push in a record, or nil if the record is anything else.
+func PushOf(r *queue.Record) *queue.Push {
+	command, err := queue.DecodeCommand(r.Body)
+	if err != nil {
+		return nil
+	}
+	return command.Push()
+}

@@ -1,0 +1,211 @@
+package pushes
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"iwx/lib/local"
+	"iwx/lib/ops/node/adhoc"
+	"iwx/lib/ops/queue/entries"
+	"iwx/lib/queue"
+	"iwx/lib/queue/baseline"
+	"iwx/lib/queue/install"
+	"iwx/lib/queue/lint"
+	"iwx/lib/state"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
+)
+
+// Options say what to push, and how.
+type Options struct {
+	entries.Audience
+	Names       []string // files and directories on this server
+	Mode, Owner string   // see install.Reader
+	Delete      bool     // also delete what this server does not have
+	Follow      bool     // copy the targets of symbolic links
+
+	Check, Reload string         // shell commands
+	IfChanged     bool           // reload only after a change
+	Timeout       *time.Duration // nil means queue.timeout
+	Sensitive     bool
+	Quiet         bool // print only warnings
+}
+
+// Draft is a push that has not been queued yet.
+type Draft struct {
+	*entries.Batch
+	Push *queue.Push
+
+	options  Options
+	findings []lint.Finding // about the files
+	known    baseline.Files // what the baseline has at the pushed paths; set by Prepare
+}
+
+// Read reads the files of a push on the manager. It changes nothing.
+func Read(ctx context.Context, server *local.Server, o Options) (*Draft, error) {
+	if err := o.CheckSensitive(o.Sensitive); err != nil {
+		return nil, err
+	}
+	batch, err := entries.NewBatch(ctx, server, o.Audience)
+	if err != nil {
+		return nil, err
+	}
+	batch.Quiet = o.Quiet
+	files := install.Reader{
+		Paths: server.Paths, Mode: o.Mode, Owner: o.Owner, Delete: o.Delete, Follow: o.Follow, Shares: server.Config.Storage.Paths(),
+	}
+	if err := files.Read(ctx, o.Names); err != nil {
+		return nil, err
+	}
+	push := &queue.Push{Items: files.Items, Check: o.Check, Reload: o.Reload, IfChanged: o.IfChanged, Exact: o.Delete || o.Follow}
+	if push.Exact {
+		if err := needUndo(ctx, batch, "delete files or replace links"); err != nil {
+			return nil, err
+		}
+	}
+	return &Draft{Batch: batch, Push: push, options: o, findings: files.Findings}, nil
+}
+
+// Compare asks the nodes what the push would change there.
+func (d *Draft) Compare(ctx context.Context) ([]adhoc.Answer, error) {
+	return compare(ctx, d.Batch, d.Nodes, d.Push, d.options.Timeout, d.options.Sensitive)
+}
+
+// Prepare fits the push in with the earlier ones, and fills the batch with its entries.
+func (d *Draft) Prepare(ctx context.Context) error {
+	known, err := relate(ctx, d.Batch, d.Push, d.options.Sensitive)
+	if err != nil {
+		return err
+	}
+	d.known = known
+	if err := addEntries(d.Batch, d.Push, d.options.Timeout, d.options.Sensitive); err != nil {
+		return err
+	}
+	warnOfLinks(d.Server, d.Push)
+	return nil
+}
+
+// Mistakes returns the likely mistakes in the push. If they are serious, a script must not continue without --yes.
+func (d *Draft) Mistakes() (found []lint.Finding, serious bool) {
+	found, serious = d.findings, d.findings != nil
+	managed := lists.Filter(d.Push.Items, func(it queue.Item) bool {
+		return it.Kind != queue.ItemParent && lint.Managed(it.Path, it.Content)
+	})
+	if managed != nil {
+		found = append(found, lint.Finding{
+			Detail: "iwx manages these on each server, where they may have to differ: " + pathList(managed),
+			Remedy: "push only your own files; change these with iwx's tools, such as iwx-site edit and iwx-cluster-setup config",
+		})
+	}
+	return found, serious
+}
+
+// ConfirmDeletions asks before the push deletes all that the nodes have in a directory, unless yes is set. An empty or
+// missing directory is more often a failed checkout or mount than an order to delete everything.
+func (d *Draft) ConfirmDeletions(yes bool) error {
+	filled := lists.Set(lists.Map(d.Push.Items, func(it queue.Item) string { return filepath.Dir(it.Path) }))
+	doubtful := lists.Filter(d.Push.Named(), func(it queue.Item) bool {
+		old, isKnown := d.known[it.Path]
+		return it.Kind == queue.ItemTree && !filled[it.Path] || it.Kind == queue.ItemGone && (!isKnown || old.Kind.IsDir())
+	})
+	if doubtful == nil {
+		return nil
+	}
+	return d.Server.Confirm(yes, "this server has nothing in %s: delete all that the nodes have there?", pathList(doubtful))
+}
+
+// pathList returns the quoted paths of the items, and leaves some out if there are many.
+func pathList(items []queue.Item) string {
+	return human.JoinAtMost(lists.Map(items, func(it queue.Item) string { return queue.Quote(it.Path) }), 12)
+}
+
+// addEntries adds the push to the batch. Files that are too large for one entry get one each, unless they are in a
+// directory.
+func addEntries(b *entries.Batch, push *queue.Push, timeout *time.Duration, sensitive bool) error {
+	build := func(p *queue.Push) (*queue.Command, error) {
+		argv, env, stdin := p.Command()
+		command := &queue.Command{
+			Argv: argv, Env: env, Stdin: stdin, Dir: "/", Umask: 0o022,
+			Timeout: *cmp.Or(timeout, &b.Server.Config.Queue.Timeout), QueuedAt: b.Server.Now(), QueuedBy: b.Server.Operator(),
+			Sensitive: sensitive, Rerun: true, // Repeating a push is safe.
+		}
+		return command, command.Check()
+	}
+	whole, err := build(push)
+	if err != nil {
+		return err
+	}
+	if err = b.Add(whole); err == nil || len(push.Named()) == 1 && push.Named()[0].Kind == queue.ItemFile {
+		return err
+	}
+	if push.IsUndo() || slices.ContainsFunc(push.Named(), func(it queue.Item) bool { return it.Kind.IsDir() }) {
+		return install.ErrTooLarge()
+	}
+	b.Server.Warnf("the files exceed %s together, so each is a separate entry, with its own check and reload", human.Size(queue.MaxBody))
+	b.Drafts = nil
+	for _, file := range push.Named() {
+		part := *push
+		part.Items = lists.Filter(push.Items, func(it queue.Item) bool { return host.Within(file.Path, it.Path) })
+		command, err := build(&part)
+		if err == nil {
+			err = b.Add(command)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// warnOfLinks warns if symbolic links lead to files that are not pushed with them.
+func warnOfLinks(server *local.Server, push *queue.Push) {
+	var outside []string
+	covers := push.Covers()
+	for _, it := range push.Items {
+		if it.Kind != queue.ItemLink {
+			continue
+		}
+		target := string(it.Content)
+		if !filepath.IsAbs(target) {
+			target = filepath.Join(filepath.Dir(it.Path), target)
+		}
+		if !covers(filepath.Clean(target)) {
+			outside = append(outside, queue.Quote(it.Path))
+		}
+	}
+	if outside != nil {
+		server.Warnf("these symbolic links are copied without their targets: %s", human.JoinAtMost(outside, 3))
+		server.Hint("to copy the targets instead, add --follow-links")
+	}
+}
+
+// KeptIn returns the directory in which nodes keep the files that a push has replaced.
+func KeptIn(op queue.OpID) string { return install.KeptIn(host.At(""), op) }
+
+// NoteReplaced names the nodes on which the finished push has replaced files, since those may have been edited there.
+func (d *Draft) NoteReplaced(ctx context.Context) error {
+	b := d.Batch
+	for i := range b.Drafts {
+		op := queue.OpID{Epoch: b.First.Epoch, Seq: b.First.Seq + uint64(i)}
+		attempts, err := b.Server.Store.LastAttempts(ctx, op)
+		if err != nil {
+			return err
+		}
+		var names []string
+		for _, n := range b.Nodes {
+			a := lists.Find(attempts, func(a state.Attempt) bool { return a.Node == n.ID })
+			if a != nil && bytes.Contains(slices.Concat(a.Stdout.Head, a.Stdout.Tail), []byte(KeptIn(op)+"/")) {
+				names = append(names, n.Name)
+			}
+		}
+		if names != nil {
+			b.Server.Notef("replaced files are kept in %s on %s", KeptIn(op), human.JoinAtMost(names, 12))
+		}
+	}
+	return nil
+}
