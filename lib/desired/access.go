@@ -6,8 +6,8 @@ import (
 
 	"iwx/lib/converge"
 	"iwx/lib/local"
-	"iwx/lib/site/localhost"
 	"iwx/lib/site/sftp"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/state"
 	"iwx/lib/sys/daemon"
 )
@@ -15,18 +15,18 @@ import (
 // addLocalhost has a server forward the sites' connections for localhost to the database server.
 func (c *Cluster) addLocalhost(profile *items) {
 	if c.Config.Database.Server != "" {
-		profile.add(converge.Make(localhost.Kind, "database", net.JoinHostPort(c.Config.Database.Endpoint())))
+		profile.add(converge.Make(siteitem.KindLocalhost, "database", net.JoinHostPort(c.Config.Database.Endpoint())))
 	}
 }
 
 // addPasswords lets the users of sites log in with their passwords, if the settings allow that.
 func (c *Cluster) addPasswords(profile *items) {
 	if c.Config.Site.SFTPPasswords {
-		profile.add(converge.Item{Kind: sftp.PasswordKind, Name: "sites"}, nil)
+		profile.add(converge.Item{Kind: siteitem.KindPasswords, Name: "sites"}, nil)
 	}
 }
 
-// passwordApplier is the converge.Applier of sftp.PasswordKind.
+// passwordApplier is the converge.Applier of siteitem.KindPasswords.
 type passwordApplier struct{ *local.Server }
 
 func (a passwordApplier) Check(context.Context, converge.Item) (change string, err error) {

@@ -11,7 +11,7 @@ import (
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/pulse"
 	"iwx/lib/site/phpfpm"
-	"iwx/lib/site/realip"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/host"
@@ -84,7 +84,7 @@ func (c *Cluster) endpointClients() []netip.Prefix {
 // addRealIP adds an item for each service of a server that is behind a proxy, so that the service learns the
 // addresses of its clients. addr is the server's address.
 func (c *Cluster) addRealIP(profile *items, id string, addr netip.Addr) {
-	var spec realip.Spec
+	var spec siteitem.ClientAddress
 	switch {
 	case c.Balancing.External:
 		spec.Balancers = c.Config.LB.TrustedProxies()
@@ -93,13 +93,13 @@ func (c *Cluster) addRealIP(profile *items, id string, addr netip.Addr) {
 	}
 	services := c.Balancing.ProxiedServices(id)
 	if n := c.member(id); n == nil || n.Network != nil {
-		web := realip.Spec{CDN: conf.Prefixes(c.Config.LB.CDN)}
+		web := siteitem.ClientAddress{CDN: conf.Prefixes(c.Config.LB.CDN)}
 		if len(spec.Balancers) > 0 && len(services) > 0 && services[0].Name == "http" {
 			web.Balancers, services = spec.Balancers, services[1:]
 			web.Passthrough = !c.Balancing.External && c.hasPolicy(func(p *lb.Policy) bool { return p.ServerPort == 443 })
 		}
 		if len(web.CDN)+len(web.Balancers) > 0 {
-			profile.add(realip.Item("http", web))
+			profile.add(siteitem.ClientAddressItem("http", web))
 		}
 	}
 	if len(spec.Balancers) == 0 {
@@ -113,7 +113,7 @@ func (c *Cluster) addRealIP(profile *items, id string, addr netip.Addr) {
 			}
 			spec.Listen = netip.AddrPortFrom(addr, port)
 		}
-		profile.add(realip.Item(service.Name, spec))
+		profile.add(siteitem.ClientAddressItem(service.Name, spec))
 	}
 }
 
@@ -131,7 +131,7 @@ func (c *Cluster) addDefaultHost(profile *items, addr netip.Addr) {
 		}
 		slices.SortFunc(checkers, netip.Prefix.Compare)
 	}
-	profile.add(realip.Item(realip.DefaultHost, realip.Spec{Balancers: slices.Compact(checkers), Secure: c.Secure}))
+	profile.add(siteitem.ClientAddressItem(siteitem.NameDefaultHost, siteitem.ClientAddress{Balancers: slices.Compact(checkers), Secure: c.Secure}))
 }
 
 // ownAddresses returns the addresses from which the manager connects to servers. In a cluster on

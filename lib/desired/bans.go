@@ -9,7 +9,7 @@ import (
 	"iwx/lib/converge/firewall"
 	"iwx/lib/lb"
 	"iwx/lib/local"
-	"iwx/lib/site/realip"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
@@ -66,7 +66,7 @@ func (c *Cluster) visitorItems() (profile items) {
 	protected := lists.Map(c.Protected(), Protected.Masked)
 	protected = outermost(slices.SortedFunc(slices.Values(protected), netip.Prefix.Compare))
 	if c.LimitsLogins {
-		profile.add(realip.Item(realip.Trusted, realip.Spec{Balancers: protected}))
+		profile.add(siteitem.ClientAddressItem(siteitem.NameLoginLimit, siteitem.ClientAddress{Balancers: protected}))
 	}
 	var banned []netip.Prefix
 	var agents []string
@@ -78,7 +78,7 @@ func (c *Cluster) visitorItems() (profile items) {
 		}
 	}
 	if agents != nil {
-		profile.add(realip.Item(realip.Agents, realip.Spec{Agents: agents}))
+		profile.add(siteitem.ClientAddressItem(siteitem.NameAgentBans, siteitem.ClientAddress{Agents: agents}))
 	}
 	var blocked []netip.Prefix
 	for _, p := range outermost(banned) {
@@ -88,7 +88,7 @@ func (c *Cluster) visitorItems() (profile items) {
 		profile.add(converge.Make(firewall.Kind, firewall.BansItem, firewall.Bans{Ports: lb.Ports(lb.Proxiable()), Networks: blocked}))
 	}
 	if blocked != nil && (c.Config.LB.CDN != "" || c.Balancing.External) { // Each change reloads the web servers.
-		profile.add(realip.Item(realip.Bans, realip.Spec{Banned: blocked}))
+		profile.add(siteitem.ClientAddressItem(siteitem.NameBans, siteitem.ClientAddress{Banned: blocked}))
 	}
 	return profile
 }

@@ -35,17 +35,18 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/converge/firewall"
 	"iwx/lib/converge/storage"
-	"iwx/lib/dns/bind"
+	"iwx/lib/dns/dnsitem"
 	"iwx/lib/lb"
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/pulse"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
-	"iwx/lib/mail/mailserver"
+	"iwx/lib/mail/mailitem"
+	"iwx/lib/site/hostkeys"
 	"iwx/lib/site/localhost"
 	"iwx/lib/site/realip"
-	"iwx/lib/site/selftest"
 	"iwx/lib/site/sftp"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/site/vhost"
 	"iwx/lib/state"
 	"iwx/lib/sys/command"
@@ -86,21 +87,21 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 			FetchKey: func(ctx context.Context) (string, error) { return fetchCephKey(ctx, s, now) },
 		}
 		list[firewall.Kind] = firewallApplier{server: s}
-		list[sftp.Kind] = sftp.Applier{Run: s.Run}
+		list[siteitem.KindHostKeys] = sftp.Applier{Run: s.Run}
 		list[vip.Kind] = &vip.Applier{
 			ChangesFile: s.Addresses, Sys: "/proc/sys", Own: func() netip.Addr { return s.Identity.Address },
 			ProbeAddress: host.ProbeAddress, Announce: host.Announce, Command: command.Run,
 		}
 	}
 	list[failover.Kind], list[failover.KindCorosync] = passiveApplier[failover.Spec]{}, failover.Corosync{Root: s.Root}
-	list[selftest.Kind] = passiveApplier[selftest.Spec]{}
-	list[localhost.Kind] = localhost.Applier{Paths: s.Paths}
-	list[sftp.PasswordKind] = passwordApplier{s}
+	list[siteitem.KindSelfTest] = passiveApplier[siteitem.SelfTest]{}
+	list[siteitem.KindLocalhost] = localhost.Applier{Paths: s.Paths}
+	list[siteitem.KindPasswords] = passwordApplier{s}
 	list[KindWeb] = ReloadLimiter{Server: s, Now: now}
 
 	// While this applier changes the configuration of a program, nothing reloads that or changes sites, so
 	// that no untested configuration is loaded.
-	list[realip.Kind] = &realip.Applier{Root: s.Root, Pending: s.Clients, Lock: func(ctx context.Context) (func(), error) {
+	list[siteitem.KindClientAddress] = &realip.Applier{Root: s.Root, Pending: s.Clients, Lock: func(ctx context.Context) (func(), error) {
 		l := ReloadLimiter{Server: s, Now: now, Turn: turn}
 		sites, end, err := l.lockSites(ctx)
 		if err != nil {
@@ -115,10 +116,10 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 		return func() { unlock(); end(); sites.Close() }, nil
 	}}
 
-	list[mailserver.Kind] = mailApplier(s, now)
-	list[KindDNS] = &primaryApplier{zoneApplier: zoneApplier{s, now}}
+	list[mailitem.Kind] = mailApplier(s, now)
+	list[dnsitem.Kind] = &primaryApplier{zoneApplier: zoneApplier{s, now}}
 	if !s.IsManager() {
-		list[KindDNS] = secondaryApplier{zoneApplier{s, now}}
+		list[dnsitem.Kind] = secondaryApplier{zoneApplier{s, now}}
 		list[KindManager] = &managerApplier{server: s, now: now}
 		list[KindWatch], list[alert.Kind] = passiveApplier[pulse.Watch]{}, passiveApplier[alert.Spec]{}
 		list[statebackup.CopyKind] = statebackup.Copier{Shelf: s.Shelf(), Now: now, Fetch: func(ctx context.Context, name string, w io.Writer) error {
@@ -140,9 +141,9 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 			return func() { f.Close() }, nil
 		},
 		Limits: map[string]time.Duration{
-			statebackup.CopyKind: copyLimit, KindDNS: zonesLimit,
-			storage.KindMount: unitsLimit, storage.KindExport: unitsLimit, endpoint.Kind: unitsLimit, mailserver.Kind: unitsLimit, realip.Kind: unitsLimit, KindWeb: unitsLimit,
-			failover.KindCorosync: unitsLimit, sftp.Kind: unitsLimit, sftp.PasswordKind: unitsLimit, localhost.Kind: unitsLimit,
+			statebackup.CopyKind: copyLimit, dnsitem.Kind: zonesLimit,
+			storage.KindMount: unitsLimit, storage.KindExport: unitsLimit, endpoint.Kind: unitsLimit, mailitem.Kind: unitsLimit, siteitem.KindClientAddress: unitsLimit, KindWeb: unitsLimit,
+			failover.KindCorosync: unitsLimit, siteitem.KindHostKeys: unitsLimit, siteitem.KindPasswords: unitsLimit, siteitem.KindLocalhost: unitsLimit,
 		},
 		Now: now, Log: log,
 	}
@@ -260,7 +261,7 @@ func load(ctx context.Context, s *local.Server, members []cluster.Registration) 
 		}
 		c.Outward, c.Source6 = host.Outward(here, c.movable()...), host.SourceTo(host.Internet()[1])
 	}
-	c.InheritsKeys = sftp.Inherited(s.Root)
+	c.InheritsKeys = hostkeys.Inherited(s.Root)
 	c.Standby, err = s.Store.Standby(ctx)
 	return c, err
 }
@@ -337,7 +338,7 @@ type Cluster struct {
 	Source6        netip.Addr   // of the manager's IPv6 connections, which may be a temporary one; zero without a default route
 	Failover       state.Failover
 	FormerManagers []state.FormerManager
-	InheritsKeys   bool // see sftp.Inherited
+	InheritsKeys   bool // see hostkeys.Inherited
 
 	Bans         []state.Ban
 	LimitsLogins bool
@@ -387,7 +388,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 			if n.SharesKey {
 				key.Name = "" // the node knows no names of keys
 			}
-			profile.add(converge.Make(KindDNS, "zones", bind.Secondary{Primaries: primaries, Key: key}))
+			profile.add(converge.Make(dnsitem.Kind, "zones", dnsitem.Secondary{Primaries: primaries, Key: key}))
 		}
 		c.addWeb(&profile)
 		if n.MailRelay { // an older node is not reported for lacking it: its sites work as before
@@ -460,7 +461,7 @@ func (c *Cluster) Mirrored() (paths []string) {
 		paths = c.Config.Storage.Paths()
 	}
 	if c.Mail.Revision != "" {
-		paths = append(paths, mailserver.Mailboxes)
+		paths = append(paths, mailitem.Mailboxes)
 	}
 	return paths
 }
@@ -491,7 +492,7 @@ func (c *Cluster) Manager() (converge.Document, error) {
 	if c.DNS != nil {
 		// Only the applier renders the zones. This is a digest of everything that Primary uses.
 		sum := sha256.Sum256(fmt.Appendf(nil, "%d %q %q %q %q", c.DNS.Revision, *c.zoneDefaults(c.DNS.Template), c.secondaries(), c.transferKey(nil), c.DNS.Fault+c.DNS.OutsideFault))
-		profile.add(converge.Make(KindDNS, "zones", hex.EncodeToString(sum[:6])))
+		profile.add(converge.Make(dnsitem.Kind, "zones", hex.EncodeToString(sum[:6])))
 	}
 	c.addWeb(&profile)
 	c.addLocalhost(&profile)

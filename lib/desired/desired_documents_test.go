@@ -17,7 +17,7 @@ import (
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/pulse"
 	"iwx/lib/lb/vip"
-	"iwx/lib/site/realip"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/conf"
 )
 
@@ -188,7 +188,7 @@ func TestClients(t *testing.T) {
 func clientsOf(doc converge.Document) string {
 	var list []string
 	for _, item := range doc.Items {
-		if item.Kind == realip.Kind {
+		if item.Kind == siteitem.KindClientAddress {
 			list = append(list, item.String()+" "+string(item.Spec))
 		}
 	}

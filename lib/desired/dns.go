@@ -12,15 +12,14 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/dns"
 	"iwx/lib/dns/bind"
+	"iwx/lib/dns/dnsitem"
 	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 )
-
-// KindDNS is the kind of the item with which a server serves the cluster's zones.
-const KindDNS = "dns"
 
 // DNS has the configuration of the cluster's name servers, and what its zones are made from beside
 // the cluster itself. If it is nil, iwx does not change BIND.
@@ -31,15 +30,15 @@ type DNS struct {
 
 	Keys map[string]string // state.TransferKeys
 
-	Outside      []bind.Peer // dns.secondaries
-	OutsideFault string      // why their key cannot be used; the item's applier reports it
+	Outside      []dnsitem.Peer // dns.secondaries
+	OutsideFault string         // why their key cannot be used; the item's applier reports it
 }
 
 // loadDNS reads what the zones are made from, and creates missing keys for zone transfers. It returns nil if
 // iwx does not manage BIND: dns.provider is "none", or it is unset and BIND is missing or there is no zone.
 func loadDNS(ctx context.Context, s *local.Server, members []cluster.Registration) (*DNS, error) {
 	provider := s.Config.DNS.Provider
-	if provider == "none" || provider == "" && bind.Find(s.Root, nil) == nil {
+	if provider == "none" || provider == "" && !host.HasBIND(s.Root) {
 		return nil, nil
 	}
 	revision, some, err := s.Store.ZonesRevision(ctx)
@@ -68,27 +67,27 @@ func loadDNS(ctx context.Context, s *local.Server, members []cluster.Registratio
 }
 
 // outsideServers returns the secondary name servers outside the cluster.
-func outsideServers(ctx context.Context, s *local.Server) (list []bind.Peer, err error) {
+func outsideServers(ctx context.Context, s *local.Server) (list []dnsitem.Peer, err error) {
 	settings := &s.Config.DNS
 	if len(settings.Secondaries) == 0 {
 		return nil, nil
 	}
 	if settings.UnsignedTransfers {
-		list = lists.Map(settings.Secondaries, func(addr string) bind.Peer { return bind.Peer{Addr: netip.MustParseAddr(addr)} })
+		list = lists.Map(settings.Secondaries, func(addr string) dnsitem.Peer { return dnsitem.Peer{Addr: netip.MustParseAddr(addr)} })
 	}
 	if settings.TransferKey == "" {
 		return list, settings.CheckTransfers()
 	}
-	var key bind.Key
+	var key dnsitem.Key
 	text, err := input.ReadFile(ctx, filepath.Join("/", s.Root, settings.TransferKey), 64<<10)
 	if err == nil {
-		key, err = bind.ParseKey(input.Text(text))
+		key, err = dnsitem.ParseKey(input.Text(text))
 	}
 	if err != nil {
 		return nil, fault.Errorf("cannot send zones to dns.secondaries: dns.transfer_key: %w", err)
 	}
 	for _, addr := range settings.Secondaries {
-		list = append(list, bind.Peer{Addr: netip.MustParseAddr(addr), Key: key})
+		list = append(list, dnsitem.Peer{Addr: netip.MustParseAddr(addr), Key: key})
 	}
 	return list, nil
 }
@@ -202,20 +201,20 @@ func (c *Cluster) primary(ctx context.Context, s *local.Server, unchanged func(*
 }
 
 // secondaries returns the servers that transfer the zones: those outside the cluster, and then the nodes.
-func (c *Cluster) secondaries() []bind.Peer {
+func (c *Cluster) secondaries() []dnsitem.Peer {
 	list := slices.Clone(c.DNS.Outside)
 	for i := range c.Members {
 		if n := &c.Members[i]; n.Address.IsValid() {
-			list = append(list, bind.Peer{Addr: n.Address, Key: c.transferKey(n)})
+			list = append(list, dnsitem.Peer{Addr: n.Address, Key: c.transferKey(n)})
 		}
 	}
 	return list
 }
 
 // transferKey returns the key for zone transfers of a node, or of the manager for nil.
-func (c *Cluster) transferKey(n *cluster.Registration) bind.Key {
+func (c *Cluster) transferKey(n *cluster.Registration) dnsitem.Key {
 	if n == nil || n.SharesKey {
-		return bind.Key{Name: bind.KeyName, Secret: c.DNS.Keys[""]}
+		return dnsitem.Key{Name: dnsitem.KeyName, Secret: c.DNS.Keys[""]}
 	}
-	return bind.Key{Name: n.Name + "." + bind.KeyName, Secret: c.DNS.Keys[n.ID]}
+	return dnsitem.Key{Name: n.Name + "." + dnsitem.KeyName, Secret: c.DNS.Keys[n.ID]}
 }

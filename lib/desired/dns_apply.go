@@ -14,6 +14,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/dns"
 	"iwx/lib/dns/bind"
+	"iwx/lib/dns/dnsitem"
 	"iwx/lib/local"
 	"iwx/lib/sys/conf"
 )
@@ -64,7 +65,7 @@ func zones(ctx context.Context, s *local.Server, now func() time.Time, unchanged
 	return b, want, err
 }
 
-// zoneApplier is the common part of the appliers of KindDNS.
+// zoneApplier is the common part of the appliers of dnsitem.Kind.
 type zoneApplier struct {
 	server *local.Server
 	now    func() time.Time
@@ -79,7 +80,7 @@ func (a zoneApplier) Remove(ctx context.Context, _ converge.Item) error {
 	return b.Leave(ctx)
 }
 
-// primaryApplier is the applier of KindDNS on the manager.
+// primaryApplier is the applier of dnsitem.Kind on the manager.
 type primaryApplier struct {
 	zoneApplier
 	checked atomic.Pointer[checkedZones]        // by the last check; nil if something was to do
@@ -259,16 +260,16 @@ func (a *primaryApplier) plan(ctx context.Context, item converge.Item) (*bind.Pl
 	return b.Plan(ctx, want)
 }
 
-// secondaryApplier is the applier of KindDNS on a node.
+// secondaryApplier is the applier of dnsitem.Kind on a node.
 type secondaryApplier struct{ zoneApplier }
 
 // begin returns the BIND of this server and the configuration in the item.
-func (a secondaryApplier) begin(item converge.Item) (*bind.Server, *bind.Secondary, error) {
-	var want bind.Secondary
+func (a secondaryApplier) begin(item converge.Item) (*bind.Server, *dnsitem.Secondary, error) {
+	var want dnsitem.Secondary
 	if err := item.Decode(&want); err != nil {
 		return nil, nil, err
 	}
-	want.Key.Name = cmp.Or(want.Key.Name, bind.KeyName) // A manager of an earlier version sends no name.
+	want.Key.Name = cmp.Or(want.Key.Name, dnsitem.KeyName) // A manager of an earlier version sends no name.
 	b, err := NameServer(a.server, a.now)
 	return b, &want, err
 }

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/dns"
+	"iwx/lib/dns/dnsitem"
 	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/site"
@@ -70,7 +71,7 @@ func TestFirstRelease(t *testing.T) {
 
 func specOf(doc converge.Document) string {
 	for _, item := range doc.Items {
-		if item.Kind == desired.KindDNS {
+		if item.Kind == dnsitem.Kind {
 			return string(item.Spec)
 		}
 	}

@@ -12,10 +12,9 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/converge/firewall"
 	"iwx/lib/converge/storage"
-	"iwx/lib/mail/mailserver"
-	"iwx/lib/site/realip"
-	"iwx/lib/site/selftest"
-	"iwx/lib/site/sftp"
+	"iwx/lib/dns/dnsitem"
+	"iwx/lib/mail/mailitem"
+	"iwx/lib/site/siteitem"
 )
 
 // Eligibility says whether the profile and the mounts of a server allow it traffic.
@@ -79,8 +78,8 @@ func Eligible(items []converge.Item, status *converge.Status, mounts []converge.
 // programs or SFTP it still serves sites. A fault in alerts or failover must never cause an outage.
 func matters(kind string) bool {
 	switch kind {
-	case statebackup.CopyKind, KindDNS, storage.KindExport, realip.Kind, mailserver.Kind, sftp.Kind, sftp.PasswordKind,
-		selftest.Kind, firewall.Kind, alert.Kind, standby.Kind, failover.Kind, failover.KindCorosync:
+	case statebackup.CopyKind, dnsitem.Kind, storage.KindExport, siteitem.KindClientAddress, mailitem.Kind, siteitem.KindHostKeys, siteitem.KindPasswords,
+		siteitem.KindSelfTest, firewall.Kind, alert.Kind, standby.Kind, failover.Kind, failover.KindCorosync:
 		return false
 	}
 	return true

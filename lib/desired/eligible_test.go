@@ -11,9 +11,9 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
+	"iwx/lib/dns/dnsitem"
 	"iwx/lib/lb/vip"
-	"iwx/lib/site/realip"
-	"iwx/lib/site/sftp"
+	"iwx/lib/site/siteitem"
 )
 
 // TestUnready checks the reasons why a server is not added.
@@ -28,8 +28,8 @@ func TestUnready(t *testing.T) {
 	}
 	mount, held := item(storage.KindMount, "/srv/iwx", "1"), item(vip.Kind, "192.0.2.10", "1")
 	remount := item(storage.KindMount, "/srv/iwx", "2")
-	ignored := []converge.Item{item(statebackup.CopyKind, "daily", "1"), item(desired.KindDNS, "zones", "1"), item(storage.KindExport, "/srv/iwx", "1"), item(realip.Kind, "http", "1"),
-		item(failover.KindCorosync, "ring", "1"), item(failover.Kind, "automatic", "1"), item(standby.Kind, "mirror", "1"), item(alert.Kind, "manager", "1"), item(sftp.Kind, "host keys", "1")}
+	ignored := []converge.Item{item(statebackup.CopyKind, "daily", "1"), item(dnsitem.Kind, "zones", "1"), item(storage.KindExport, "/srv/iwx", "1"), item(siteitem.KindClientAddress, "http", "1"),
+		item(failover.KindCorosync, "ring", "1"), item(failover.Kind, "automatic", "1"), item(standby.Kind, "mirror", "1"), item(alert.Kind, "manager", "1"), item(siteitem.KindHostKeys, "host keys", "1")}
 	applied := result(mount, converge.StateOK, "")
 	old := applied
 	old.Digest = ""

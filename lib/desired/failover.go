@@ -12,7 +12,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/dns"
 	"iwx/lib/lb"
-	"iwx/lib/site/sftp"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/lists"
 )
 
@@ -103,7 +103,7 @@ func (c *Cluster) movable() []netip.Addr {
 // addHostKeys has a manager that has taken over present the SSH host keys that customers know.
 func (c *Cluster) addHostKeys(profile *items) {
 	if c.InheritsKeys && !c.Sandboxed {
-		profile.add(converge.Make(sftp.Kind, "host keys", c.movable()))
+		profile.add(converge.Make(siteitem.KindHostKeys, "host keys", c.movable()))
 	}
 }
 

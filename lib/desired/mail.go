@@ -15,6 +15,7 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/mail"
+	"iwx/lib/mail/mailitem"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/host"
@@ -33,7 +34,7 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 	if c.Mail.Revision == "" {
 		return
 	}
-	spec := mailserver.Spec{Manager: c.Identity.Manager.Addr(), HasMailboxes: n == nil, Revision: c.Mail.Revision, Hosts: c.Mail.Hosts, Alerts: alerts}
+	spec := mailitem.Spec{Manager: c.Identity.Manager.Addr(), HasMailboxes: n == nil, Revision: c.Mail.Revision, Hosts: c.Mail.Hosts, Alerts: alerts}
 	addresses := []netip.Addr{c.ownAddress(), spec.Manager}
 	if n != nil {
 		addresses = []netip.Addr{n.Address}
@@ -42,7 +43,7 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 		}
 	} else {
 		spec.Nodes, spec.FormerNodeAddr, spec.SiteHourly = c.senders(), c.ownAddress(), c.Config.Mail.SiteHourly
-		spec.Expiry = mailserver.Expiry{Junk: c.Config.Mail.ExpireJunk, Trash: c.Config.Mail.ExpireTrash}
+		spec.Expiry = mailitem.Expiry{Junk: c.Config.Mail.ExpireJunk, Trash: c.Config.Mail.ExpireTrash}
 		spec.AccountHourly, spec.SRSDomain = c.Config.Mail.AccountHourly, c.Config.Mail.SRSDomain
 		spec.CertifiedNodes = slices.DeleteFunc(c.senders(), func(p netip.Prefix) bool {
 			return slices.ContainsFunc(c.Members, func(n cluster.Registration) bool {
@@ -71,7 +72,7 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 	case n == nil && c.restrictsMail():
 		spec.Listen = append(slices.Compact(addresses), netip.AddrFrom4([4]byte{127, 0, 0, 1}))
 	}
-	profile.add(converge.Make(mailserver.Kind, "mailboxes", spec))
+	profile.add(converge.Make(mailitem.Kind, "mailboxes", spec))
 }
 
 // restrictsMail reports whether the manager's mail servers listen only on its cluster addresses, to make room for HAProxy.
@@ -80,9 +81,9 @@ func (c *Cluster) restrictsMail() bool {
 }
 
 // mailProxy returns who may use the PROXY protocol at a server's mail ports; nil if none expects it.
-func (c *Cluster) mailProxy(id string, addr netip.Addr) *mailserver.Proxy {
+func (c *Cluster) mailProxy(id string, addr netip.Addr) *mailitem.Proxy {
 	first, last := c.Config.Site.UIDs()
-	p := &mailserver.Proxy{Addr: addr, Balancers: c.ownAddresses(), SiteUIDs: fmt.Sprintf("%d-%d", first, last)}
+	p := &mailitem.Proxy{Addr: addr, Balancers: c.ownAddresses(), SiteUIDs: fmt.Sprintf("%d-%d", first, last)}
 	if c.Balancing.External {
 		p.Balancers = append(p.Balancers, c.Config.LB.TrustedProxies()...)
 	}
@@ -125,7 +126,7 @@ func (c *Cluster) senders() (list []netip.Prefix) {
 	return list
 }
 
-// mailApplier returns the applier of mailserver.Kind.
+// mailApplier returns the applier of mailitem.Kind.
 func mailApplier(s *local.Server, now func() time.Time) *mailserver.Applier {
 	identity := func() (mailserver.Identity, error) { return mailIdentity(s) }
 	handingOver := func(ctx context.Context) bool {

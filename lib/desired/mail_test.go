@@ -7,7 +7,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/lb"
-	"iwx/lib/mail/mailserver"
+	"iwx/lib/mail/mailitem"
 	"iwx/lib/sys/conf"
 )
 
@@ -36,7 +36,7 @@ func TestSendmailOnly(t *testing.T) {
 		c := &Cluster{Identity: &cluster.Identity{Manager: netip.MustParseAddrPort("192.0.2.1:2480")}, Config: config, Mail: Mail{Revision: "r1"}}
 		for name, node := range map[string]*cluster.Registration{"manager": nil, "node": {Address: netip.MustParseAddr("192.0.2.11")}} {
 			var profile items
-			var spec mailserver.Spec
+			var spec mailitem.Spec
 			if c.addMail(&profile, node, nil); profile.err != nil {
 				t.Fatal(profile.err)
 			}
@@ -69,7 +69,7 @@ func TestCertifiedNodes(t *testing.T) {
 		{Address: netip.MustParseAddr("192.0.2.11"), Mail: true}, {Address: netip.MustParseAddr("192.0.2.12"), Mail: true, MailRelay: true},
 	}}
 	var profile items
-	var manager mailserver.Spec
+	var manager mailitem.Spec
 	c.addMail(&profile, nil, nil)
 	c.addMail(&profile, &c.Members[0], nil)
 	if err := profile.list[0].Decode(&manager); err != nil || fmt.Sprint(manager.CertifiedNodes) != "[192.0.2.12/32]" {

@@ -7,8 +7,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/lb"
 	"iwx/lib/site"
-	"iwx/lib/site/realip"
-	"iwx/lib/site/selftest"
+	"iwx/lib/site/siteitem"
 )
 
 // SelfTestDir returns the directory of the self-test's page, or "" unless there are sites and their visitors are balanced.
@@ -27,10 +26,10 @@ func (c *Cluster) addSelfTest(profile *items, id string, addr netip.Addr) {
 			return p.MayUse(id) && !p.Check.Proxy && (p.ServerPort == plain || p.ServerPort == secure)
 		})
 	}
-	var spec selftest.Spec
+	var spec siteitem.SelfTest
 	if dir := c.SelfTestDir(); dir != "" && serves(80, 443) {
 		spec.Dir, spec.Web = dir, netip.AddrPortFrom(addr, 80)
-		profile.add(realip.Item(realip.SelfTest, realip.Spec{Dir: spec.Dir}))
+		profile.add(siteitem.ClientAddressItem(siteitem.NameSelfTest, siteitem.ClientAddress{Dir: spec.Dir}))
 	}
 	if c.Mail.Revision != "" && serves(143, 993) {
 		spec.IMAP = netip.AddrPortFrom(c.Identity.Manager.Addr(), 143)
@@ -38,7 +37,7 @@ func (c *Cluster) addSelfTest(profile *items, id string, addr netip.Addr) {
 	if c.Mail.Revision != "" && serves(110, 995) {
 		spec.POP3 = netip.AddrPortFrom(c.Identity.Manager.Addr(), 110)
 	}
-	if spec != (selftest.Spec{}) {
-		profile.add(converge.Make(selftest.Kind, "services", spec))
+	if spec != (siteitem.SelfTest{}) {
+		profile.add(converge.Make(siteitem.KindSelfTest, "services", spec))
 	}
 }

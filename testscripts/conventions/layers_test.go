@@ -32,11 +32,11 @@ func layers() [][]string {
 		// load balancing
 		{"lib/lb/health", "lib/lb", "lib/lb/export", "lib/lb/pulse", "lib/lb/endpoint", "lib/lb/vip", "lib/lb/ipvs", "lib/lb/haproxy"},
 		// sites
-		{"lib/site/webmodule", "lib/site", "lib/site/weblog", "lib/site/job", "lib/site/localhost", "lib/site/crontab", "lib/site/certorder", "lib/site/acme", "lib/site/account", "lib/site/webconf", "lib/site/sandbox", "lib/site/vhost", "lib/site/phpfpm", "lib/site/phpfpm/sessions", "lib/site/unit", "lib/site/pagecache", "lib/site/locks", "lib/site/supervisor", "lib/site/selftest", "lib/site/sftp", "lib/site/realip"},
+		{"lib/site/webmodule", "lib/site", "lib/site/siteitem", "lib/site/hostkeys", "lib/site/weblog", "lib/site/job", "lib/site/localhost", "lib/site/crontab", "lib/site/certorder", "lib/site/acme", "lib/site/account", "lib/site/webconf", "lib/site/sandbox", "lib/site/vhost", "lib/site/phpfpm", "lib/site/phpfpm/sessions", "lib/site/unit", "lib/site/pagecache", "lib/site/locks", "lib/site/supervisor", "lib/site/selftest", "lib/site/sftp", "lib/site/realip"},
 		// zones
-		{"lib/dns", "lib/dns/bind", "lib/dns/lookup"},
+		{"lib/dns", "lib/dns/dnsitem", "lib/dns/bind", "lib/dns/lookup"},
 		// mailboxes
-		{"lib/mail", "lib/mail/maildir", "lib/mail/accountlist", "lib/mail/guard", "lib/mail/autoconfig", "lib/mail/mailserver", "lib/mail/mailimport"},
+		{"lib/mail", "lib/mail/mailitem", "lib/mail/maildir", "lib/mail/accountlist", "lib/mail/guard", "lib/mail/autoconfig", "lib/mail/mailserver", "lib/mail/mailimport"},
 		// membership
 		{"lib/cluster/prereq", "lib/cluster/pki", "lib/cluster/join", "lib/cluster/failover", "lib/cluster", "lib/cluster/replay", "lib/cluster/channel", "lib/cluster/api"},
 		// checking a server, and copying the manager's data

@@ -27,6 +27,7 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/dns/dnsitem"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
@@ -35,9 +36,6 @@ import (
 
 // Catalog is the name of the catalog zone: a domain that is nobody's, RFC 2606 §2.
 const Catalog = "catalog.iwx.invalid"
-
-// KeyName is the name of the manager's own key. Nodes of an earlier version use it too.
-const KeyName = "iwx"
 
 // NodesName is the name of two lists in the manager's configuration: of the keys that may transfer
 // zones, and of the nodes to notify. The administrator's own zones can use them too.
@@ -56,33 +54,14 @@ type Zone struct {
 	Signer *Signer // nil unless it is signed
 }
 
-// Key signs transfers and notifies with hmac-sha256. An attacker who has the key of a node can act as
-// the manager to that node, and to no other.
-type Key struct {
-	Name   string `json:"key_name,omitempty"` // "" from an earlier version, and for it: KeyName
-	Secret string `json:"key"`                // base64; shown nowhere
-}
-
 // Primary describes what the manager's BIND serves.
 type Primary struct {
 	Zones       []Zone
 	Refused     Refused  // of the Zones: without a valid Text
 	Others      []string // zones that the administrator keeps in BIND by hand, and the nodes serve too
-	Secondaries []Peer
-	Key         Key    // the manager's own
-	Fault       string // why some secondaries are missing; the zones are served anyway
-}
-
-// Peer is a name server that follows the manager.
-type Peer struct {
-	Addr netip.Addr
-	Key  Key
-}
-
-// Secondary describes how a node's BIND follows the manager's.
-type Secondary struct {
-	Primaries []netip.Addr `json:"primaries"` // addresses of the manager
-	Key
+	Secondaries []dnsitem.Peer
+	Key         dnsitem.Key // the manager's own
+	Fault       string      // why some secondaries are missing; the zones are served anyway
 }
 
 // Server is the BIND of this server. Its methods block until the programs that they run have ended.
@@ -115,7 +94,7 @@ func Find(root string, now func() time.Time) *Server {
 	below := func(p string) string { return filepath.Join("/", root, p) }
 	f := host.FamilyOf(root).DNS
 	l := layout{below(f.Config), below(f.Include), below(f.Dir), below(f.Zones), below(f.Copies), below(f.RNDC)}
-	if !atomicfile.Exists(l.config) {
+	if !host.HasBIND(root) {
 		return nil
 	}
 	if !atomicfile.Exists(l.include) {
@@ -239,7 +218,7 @@ func (s *Server) Stamp(others ...string) string {
 
 // Follow configures a node's BIND as a secondary of the manager, and has named load that. On an error the
 // configuration stays as it was, unless only notifying named has failed.
-func (s *Server) Follow(ctx context.Context, want *Secondary) error {
+func (s *Server) Follow(ctx context.Context, want *dnsitem.Secondary) error {
 	p, err := s.planSecondary(want)
 	if err != nil || p.empty() {
 		return err
@@ -264,7 +243,7 @@ func (s *Server) Follow(ctx context.Context, want *Secondary) error {
 }
 
 // FollowChange returns what Follow would change, "" for nothing.
-func (s *Server) FollowChange(want *Secondary) (change string, err error) {
+func (s *Server) FollowChange(want *dnsitem.Secondary) (change string, err error) {
 	p, err := s.planSecondary(want)
 	if err != nil {
 		return "", err

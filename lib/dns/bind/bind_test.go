@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"iwx/lib/dns/dnsitem"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/testenv"
 )
@@ -125,7 +126,7 @@ func TestLoaded(t *testing.T) {
 	if !alone(t) {
 		return
 	}
-	manager, primary := newNamed(t, 1, ""), &Primary{Key: Key{KeyName, newKey()}}
+	manager, primary := newNamed(t, 1, ""), &Primary{Key: dnsitem.Key{Name: dnsitem.KeyName, Secret: newKey()}}
 	var late sync.WaitGroup
 	defer late.Wait()
 	manager.Command = func(ctx context.Context, name string, args ...string) ([]byte, error) {
@@ -232,7 +233,7 @@ func TestTakenOver(t *testing.T) {
 	impostor.Now = func() time.Time { return time.Now().Add(time.Hour) } // for later serials
 	_, err := impostor.Serve(t.Context(), &Primary{
 		Zones: []Zone{zoneOf("a.example", "192.0.2.66")}, Key: stolen,
-		Secondaries: []Peer{{c.web1.Address, stolen}, {c.web2.Address, Key{"web2.iwx", stolen.Secret}}},
+		Secondaries: []dnsitem.Peer{{Addr: c.web1.Address, Key: stolen}, {Addr: c.web2.Address, Key: dnsitem.Key{Name: "web2.iwx", Secret: stolen.Secret}}},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -264,7 +265,7 @@ func TestKeysChange(t *testing.T) {
 	c.follow(t, c.web1, c.web2)
 	c.web1.comes("www.a.example", "192.0.2.80", catchUp())
 	c.web2.comes("www.a.example", "192.0.2.80", catchUp())
-	refused := func(n *named, key *Secondary) {
+	refused := func(n *named, key *dnsitem.Secondary) {
 		t.Helper()
 		if _, err := n.Behind(t.Context(), key); err == nil || !strings.Contains(err.Error(), "cannot transfer zones from the manager's named") {
 			t.Errorf("with a former key: %v", err)
@@ -418,7 +419,7 @@ func TestLeave(t *testing.T) {
 	for _, distribution := range []string{"", redHat} {
 		b := newNamed(t, 5+len(distribution), distribution)
 		before := b.texts()
-		want := &Secondary{Primaries: []netip.Addr{b.Address}, Key: Key{KeyName, newKey()}}
+		want := &dnsitem.Secondary{Primaries: []netip.Addr{b.Address}, Key: dnsitem.Key{Name: dnsitem.KeyName, Secret: newKey()}}
 		if err := b.Follow(t.Context(), want); err != nil {
 			t.Fatal(err)
 		}
@@ -503,7 +504,7 @@ func TestStock(t *testing.T) {
 		return
 	}
 	b := newNamed(t, 1, stock)
-	primary := &Primary{Key: Key{KeyName, newKey()}, Zones: []Zone{zoneOf("a.example", "192.0.2.7")}}
+	primary := &Primary{Key: dnsitem.Key{Name: dnsitem.KeyName, Secret: newKey()}, Zones: []Zone{zoneOf("a.example", "192.0.2.7")}}
 	if _, err := b.Serve(t.Context(), primary); err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"iwx/lib/dns/dnsitem"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
@@ -130,7 +131,7 @@ var inFile = input.Pattern(`(\w+: )?/\S*/\.iwx-check-\w+/\d+:`)
 // want.Refused. A zone can be missing although its file is right: a newer version of BIND refuses some that
 // an older one has served.
 func (s *Server) Unserved(ctx context.Context, want *Primary) (Refused, error) {
-	c, err := s.dial(ctx, s.Address, Key{})
+	c, err := s.dial(ctx, s.Address, dnsitem.Key{})
 	if err != nil {
 		return nil, err
 	}

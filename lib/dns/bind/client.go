@@ -13,6 +13,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"iwx/lib/dns/dnsitem"
 	"iwx/lib/sys/fault"
 )
 
@@ -30,7 +31,7 @@ type dnsConn struct {
 // dial connects over TCP to the name server at addr, or at 127.0.0.1 if addr is not valid. The port is that
 // in this server's named.conf, also for servers outside the cluster: with the option port, which is meant for
 // tests, named itself asks all others there. Queries are signed with key, unless its name is empty.
-func (s *Server) dial(ctx context.Context, addr netip.Addr, key Key) (*dnsConn, error) {
+func (s *Server) dial(ctx context.Context, addr netip.Addr, key dnsitem.Key) (*dnsConn, error) {
 	o, err := s.readOptions()
 	if err != nil {
 		return nil, err
@@ -103,7 +104,7 @@ func (c *dnsConn) serial(ctx context.Context, zone string) (uint32, error) {
 // HasText reports whether the name server at an address gives a TXT record with that text to anybody. It
 // fails if that server does not answer.
 func (s *Server) HasText(ctx context.Context, addr netip.Addr, name, text string) (bool, error) {
-	c, err := s.dial(ctx, addr, Key{})
+	c, err := s.dial(ctx, addr, dnsitem.Key{})
 	if err != nil {
 		return false, err
 	}
@@ -139,13 +140,13 @@ func (c *dnsConn) transfer(zone string) (list []dns.RR, err error) {
 
 // CheckAnswering fails if named does not serve the catalog at this server's own address, where other servers
 // query it.
-func (s *Server) CheckAnswering(ctx context.Context, key Key) error {
+func (s *Server) CheckAnswering(ctx context.Context, key dnsitem.Key) error {
 	_, err := s.ownSerial(ctx, Catalog, key)
 	return s.unanswered(err)
 }
 
 // ownSerial returns the serial of a zone on this server. It fails if named does not serve the zone.
-func (s *Server) ownSerial(ctx context.Context, zone string, key Key) (uint32, error) {
+func (s *Server) ownSerial(ctx context.Context, zone string, key dnsitem.Key) (uint32, error) {
 	c, err := s.dial(ctx, s.Address, key)
 	if err != nil {
 		return 0, err
@@ -164,7 +165,7 @@ func (s *Server) unanswered(err error) error {
 // AwaitCatalog waits until a node's named has fetched the catalog zone from the manager. Meanwhile it has named
 // retry at once: after a refusal, named would wait for a minute, and twice as long each time. If the time
 // runs out, it queries the manager to report which side is at fault.
-func (s *Server) AwaitCatalog(ctx context.Context, want *Secondary) error {
+func (s *Server) AwaitCatalog(ctx context.Context, want *dnsitem.Secondary) error {
 	err := retryUntil(ctx, s.catalogWait, func() error {
 		_, err := s.ownSerial(ctx, Catalog, want.Key)
 		if isUnserved(err) {
@@ -189,7 +190,7 @@ func (s *Server) AwaitCatalog(ctx context.Context, want *Secondary) error {
 
 // Behind returns the zones that this server lacks, or has in an older version than the manager. While the
 // manager does not answer, it returns none.
-func (s *Server) Behind(ctx context.Context, want *Secondary) (zones []string, err error) {
+func (s *Server) Behind(ctx context.Context, want *dnsitem.Secondary) (zones []string, err error) {
 	manager, err := s.upstream(ctx, want)
 	if err != nil || manager == nil {
 		return nil, err
@@ -234,7 +235,7 @@ func (s *Server) Behind(ctx context.Context, want *Secondary) (zones []string, e
 
 // upstream connects to the first address of the manager at which named serves the catalog zone. It returns
 // nil and no error if no address can be reached, and an error if named answers but refuses.
-func (s *Server) upstream(ctx context.Context, want *Secondary) (*dnsConn, error) {
+func (s *Server) upstream(ctx context.Context, want *dnsitem.Secondary) (*dnsConn, error) {
 	for _, addr := range want.Primaries {
 		c, err := s.dial(ctx, addr, want.Key)
 		if err != nil {

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"iwx/lib/dns/dnsitem"
 )
 
 // Our files are included exactly once, wherever the include lines are and however they are written.
@@ -12,7 +14,7 @@ func TestIncludedOnce(t *testing.T) {
 		return
 	}
 	b := newNamed(t, 1, "")
-	c := &cluster{manager: b, primary: Primary{Key: Key{KeyName, newKey()}}}
+	c := &cluster{manager: b, primary: Primary{Key: dnsitem.Key{Name: dnsitem.KeyName, Secret: newKey()}}}
 	replace := func(old, with string) {
 		for path, text := range b.texts() {
 			if strings.Contains(path, "/named.conf") {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"iwx/lib/dns/dnsitem"
 	"iwx/lib/sys/atomicfile"
 )
 
@@ -102,7 +103,7 @@ func TestLostFile(t *testing.T) {
 	if !alone(t) {
 		return
 	}
-	c := &cluster{manager: newNamed(t, 1, ""), primary: Primary{Key: Key{KeyName, newKey()}}}
+	c := &cluster{manager: newNamed(t, 1, ""), primary: Primary{Key: dnsitem.Key{Name: dnsitem.KeyName, Secret: newKey()}}}
 	now := time.Now()
 	c.manager.Now = func() time.Time { return now }
 	for i, address := range []string{"192.0.2.80", "192.0.2.81", "192.0.2.82"} {

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"iwx/lib/dns/dnsitem"
 )
 
 // TestOutsideClassless checks that zones with a slash in their name (RFC 2317) are compared too.
@@ -11,7 +13,7 @@ func TestOutsideClassless(t *testing.T) {
 	if !alone(t) {
 		return
 	}
-	c := &cluster{manager: newNamed(t, 1, ""), primary: Primary{Key: Key{KeyName, newKey()}}}
+	c := &cluster{manager: newNamed(t, 1, ""), primary: Primary{Key: dnsitem.Key{Name: dnsitem.KeyName, Secret: newKey()}}}
 	outside := newNamed(t, 2, "")
 	const name = "0/25.2.0.192.in-addr.arpa"
 	c.serve(t, Zone{Name: name, Text: func(uint32) string {

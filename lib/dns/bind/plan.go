@@ -13,6 +13,7 @@ import (
 	"sync"
 	"syscall"
 
+	"iwx/lib/dns/dnsitem"
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
@@ -234,7 +235,7 @@ func (s *Server) configuredFiles() map[string]bool {
 // servedSOA returns a stand-in for a lost zone file: an SOA record with the serial that named serves, which the next one
 // must exceed. It returns "" if named is not running or does not serve the zone.
 func (s *Server) servedSOA(ctx context.Context, zone string) (string, error) {
-	serial, err := s.ownSerial(ctx, zone, Key{})
+	serial, err := s.ownSerial(ctx, zone, dnsitem.Key{})
 	if failure, is := errors.AsType[*net.OpError](err); is && failure.Op == "dial" || isUnserved(err) {
 		return "", nil
 	}
@@ -255,7 +256,7 @@ func (s *Server) planRemoval(p *fileChanges, kept []Zone) {
 }
 
 // planSecondary plans what a secondary needs.
-func (s *Server) planSecondary(want *Secondary) (*fileChanges, error) {
+func (s *Server) planSecondary(want *dnsitem.Secondary) (*fileChanges, error) {
 	p := &fileChanges{pending: atomicfile.Exists(s.pendingFile())}
 	return p, s.configure(p, s.renderSecondary(secondaryConf, want), func(o options) string {
 		// A node fetches a batch of zones in seconds: by default, named asks for 20 a second and

@@ -11,6 +11,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"iwx/lib/dns/dnsitem"
 	"iwx/lib/sys/lists"
 )
 
@@ -57,10 +58,10 @@ func (s *Server) primaryConf(p *Primary) string {
 
 // keys returns the keys that zones are given to: the manager's own first, then the nodes'. Nodes of an
 // earlier version have the manager's.
-func (p *Primary) keys() []Key {
-	list := []Key{p.Key}
+func (p *Primary) keys() []dnsitem.Key {
+	list := []dnsitem.Key{p.Key}
 	for _, n := range p.Secondaries {
-		if n.Key.Name != "" && !slices.ContainsFunc(list, func(k Key) bool { return k.Name == n.Key.Name }) {
+		if n.Key.Name != "" && !slices.ContainsFunc(list, func(k dnsitem.Key) bool { return k.Name == n.Key.Name }) {
 			list = append(list, n.Key)
 		}
 	}
@@ -92,9 +93,9 @@ const secondaryCatalog = `catalog-zones {
 };
 `
 
-func (s *Server) renderSecondary(text string, f *Secondary) string {
+func (s *Server) renderSecondary(text string, f *dnsitem.Secondary) string {
 	return render(text, struct {
-		*Secondary
+		*dnsitem.Secondary
 		Catalog, Copies string
 	}{f, Catalog, s.copies})
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/dns/dnsitem"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
@@ -171,7 +172,7 @@ func (s *Server) awaitZones(ctx context.Context, p *fileChanges) error {
 		patience = time.Second           // until rndc is asked about a zone
 	)
 	limit := loadLimit + time.Duration(len(p.write))*perZone
-	c, dnsErr := s.dial(ctx, s.Address, Key{})
+	c, dnsErr := s.dial(ctx, s.Address, dnsitem.Key{})
 	if dnsErr == nil {
 		defer c.Close()
 	}

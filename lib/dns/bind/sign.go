@@ -13,6 +13,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"iwx/lib/dns/dnsitem"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 )
@@ -94,7 +95,7 @@ func (s *Server) ServesSigned(ctx context.Context, addr netip.Addr, zone, dnskey
 	if err != nil {
 		return false, err
 	}
-	c, err := s.dial(ctx, addr, Key{})
+	c, err := s.dial(ctx, addr, dnsitem.Key{})
 	if err != nil {
 		return false, err
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"iwx/lib/dns/dnsitem"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/testenv"
 )
@@ -201,16 +202,18 @@ type cluster struct {
 
 func newCluster(t *testing.T) *cluster {
 	c := &cluster{manager: newNamed(t, 1, ""), web1: newNamed(t, 2, ""), web2: newNamed(t, 3, redHat)}
-	c.primary = Primary{Key: Key{KeyName, newKey()}, Secondaries: []Peer{c.web1.peer("web1.iwx"), c.web2.peer("web2.iwx")}}
+	c.primary = Primary{Key: dnsitem.Key{Name: dnsitem.KeyName, Secret: newKey()}, Secondaries: []dnsitem.Peer{c.web1.peer("web1.iwx"), c.web2.peer("web2.iwx")}}
 	return c
 }
 
 // peer returns a node with a new key.
-func (b *named) peer(key string) Peer { return Peer{b.Address, Key{key, newKey()}} }
+func (b *named) peer(key string) dnsitem.Peer {
+	return dnsitem.Peer{Addr: b.Address, Key: dnsitem.Key{Name: key, Secret: newKey()}}
+}
 
 // of returns the settings with which a node follows the manager.
-func (c *cluster) of(n *named) *Secondary {
-	want := &Secondary{Primaries: []netip.Addr{netip.MustParseAddr("127.3.0.9"), c.manager.Address}}
+func (c *cluster) of(n *named) *dnsitem.Secondary {
+	want := &dnsitem.Secondary{Primaries: []netip.Addr{netip.MustParseAddr("127.3.0.9"), c.manager.Address}}
 	for _, peer := range c.primary.Secondaries {
 		if peer.Addr == n.Address {
 			want.Key = peer.Key

@@ -21,7 +21,7 @@ import (
 	"iwx/lib/sys/systemd"
 )
 
-// Applier is the converge.Applier of Kind.
+// Applier is the converge.Applier of mailitem.Kind.
 type Applier struct {
 	Root      string                                             // "" for the server itself
 	Directory func(ctx context.Context) (*mail.Directory, error) // from the manager
@@ -57,10 +57,11 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	if s.spec.HasMailboxes {
 		s.dovecot.raiseInotify() // a reboot resets it
 	}
+	proxy := (*proxyRules)(s.spec.Proxy)
 	switch {
 	case !isClosed(ctx, s.spec.SendmailOnly):
 		return "allow or block SMTP access for site scripts", nil
-	case !s.spec.Proxy.isGuarded(ctx), s.spec.Proxy.isOpen(ctx) != ProxyIsOpen(a.Root):
+	case !proxy.isGuarded(ctx), proxy.isOpen(ctx) != ProxyIsOpen(a.Root):
 		return "restrict the PROXY protocol ports to the balancers", nil
 	case s.filter && !s.answers(ctx):
 		return "start rspamd, which signs mail", nil
@@ -299,7 +300,7 @@ func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
 		return err
 	}
 	if a.Root == "" {
-		if err := errors.Join(closeSMTP(ctx, ""), (*Proxy)(nil).guard(ctx)); err != nil {
+		if err := errors.Join(closeSMTP(ctx, ""), (*proxyRules)(nil).guard(ctx)); err != nil {
 			return err
 		}
 	}

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"os/exec"
 	"path/filepath"
 	"strings"
 
 	"iwx/lib/converge/firewall"
+	"iwx/lib/mail/mailitem"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
@@ -40,19 +40,13 @@ func closeSMTP(ctx context.Context, uids string) error {
 	return err
 }
 
-// Proxy says who may connect to the mail ports that expect the PROXY protocol. Postfix believes any client there, and
-// Dovecot any program at a balancer's address, so the kernel has to keep the others out.
-type Proxy struct {
-	Addr      netip.Addr     `json:"addr"`
-	Ports     []uint16       `json:"ports"`
-	Balancers []netip.Prefix `json:"balancers"`
-	SiteUIDs  string         `json:"site_uids"` // "20000-29999"; sites on the manager share the balancer's address
-}
+// proxyRules are the firewall rules that enforce a mailitem.Proxy.
+type proxyRules mailitem.Proxy
 
 const proxyTable firewall.Table = "iwx-mail-proxy"
 
 // chains returns the content of proxyTable. p may be nil.
-func (p *Proxy) chains() (input string) {
+func (p *proxyRules) chains() (input string) {
 	if p == nil {
 		return ""
 	}
@@ -65,13 +59,13 @@ func (p *Proxy) chains() (input string) {
 }
 
 // isGuarded reports whether the kernel has the rules for p, or none for nil. Without nftables there is nothing to do.
-func (p *Proxy) isGuarded(ctx context.Context) bool {
+func (p *proxyRules) isGuarded(ctx context.Context) bool {
 	_, err := command.Output(ctx, "nft", "list", "tables")
 	return err != nil || proxyTable.Has(ctx, p.chains())
 }
 
 // guard gives the kernel the rules for p, in the place of former ones.
-func (p *Proxy) guard(ctx context.Context) error {
+func (p *proxyRules) guard(ctx context.Context) error {
 	if p.isGuarded(ctx) {
 		return nil
 	}
@@ -83,16 +77,19 @@ func (p *Proxy) guard(ctx context.Context) error {
 }
 
 // isOpen reports whether the ports are in use, and the kernel lacks the rules for them.
-func (p *Proxy) isOpen(ctx context.Context) bool { return p != nil && !proxyTable.Has(ctx, p.chains()) }
+func (p *proxyRules) isOpen(ctx context.Context) bool {
+	return p != nil && !proxyTable.Has(ctx, p.chains())
+}
 
-// openMark is the file that exists while the server cannot restrict the ports of its Proxy.
+// openMark is the file that exists while the server cannot restrict the ports that expect the PROXY protocol.
 func (p Places) openMark() string { return filepath.Join(p.Dovecot, "iwx/proxy-open") }
 
 // ProxyIsOpen reports whether a server accepts the PROXY protocol from anyone, because it has no working nftables.
 func ProxyIsOpen(root string) bool { return atomicfile.Exists(PlacesAt(root).openMark()) }
 
-// guardProxy restricts the ports of proxy, and records for the status if that is not possible.
-func (p Places) guardProxy(ctx context.Context, proxy *Proxy) error {
+// guardProxy restricts the ports in spec, and records for the status if that is not possible.
+func (p Places) guardProxy(ctx context.Context, spec *mailitem.Proxy) error {
+	proxy := (*proxyRules)(spec)
 	err := proxy.guard(ctx)
 	if proxy.isOpen(ctx) {
 		return errors.Join(err, atomicfile.Write(p.openMark(), nil, 0o644))

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"iwx/lib/mail/mailitem"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/testenv"
 )
@@ -65,11 +66,11 @@ func TestProxyPorts(t *testing.T) {
 	connects := func(uid string) bool { // from 127.0.0.1
 		return exec.CommandContext(t.Context(), "setpriv", "--reuid", uid, "--clear-groups", "bash", "-c", ": </dev/tcp/127.0.0.2/10025").Run() == nil
 	}
-	behind := func(balancer string) *Proxy {
-		return &Proxy{netip.MustParseAddr("127.0.0.2"), []uint16{10025, 10587}, []netip.Prefix{netip.MustParsePrefix(balancer)}, "20000-29999"}
+	behind := func(balancer string) *proxyRules {
+		return &proxyRules{netip.MustParseAddr("127.0.0.2"), []uint16{10025, 10587}, []netip.Prefix{netip.MustParsePrefix(balancer)}, "20000-29999"}
 	}
 	for _, step := range []struct {
-		proxy      *Proxy
+		proxy      *proxyRules
 		root, site bool
 	}{{behind("127.0.0.1/32"), true, false}, {behind("2001:db8::/64"), false, false}, {nil, true, true}} {
 		if err := step.proxy.guard(t.Context()); err != nil || !step.proxy.isGuarded(t.Context()) {
@@ -88,7 +89,7 @@ func TestProxyPortsWithoutNftablesAreReported(t *testing.T) {
 	if err := os.MkdirAll(filepath.Dir(places.openMark()), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	for _, proxy := range []*Proxy{{Addr: netip.MustParseAddr("127.0.0.2"), Ports: []uint16{10025}}, nil} {
+	for _, proxy := range []*mailitem.Proxy{{Addr: netip.MustParseAddr("127.0.0.2"), Ports: []uint16{10025}}, nil} {
 		if err := places.guardProxy(t.Context(), proxy); err != nil || ProxyIsOpen(root) != (proxy != nil) {
 			t.Errorf("%+v: open: %t, error: %v", proxy, ProxyIsOpen(root), err)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"iwx/lib/converge"
 	"iwx/lib/mail"
+	"iwx/lib/mail/mailitem"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/testenv"
 )
@@ -163,7 +164,7 @@ func TestApply(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		item, err := converge.Make(Kind, "cluster", spec)
+		item, err := converge.Make(mailitem.Kind, "cluster", spec)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -209,7 +210,7 @@ func TestApply(t *testing.T) {
 			if _, err := PlacesAt(a.Root).postconf(t.Context(), "-e", "local_login_sender_maps = inline:{{shop=shop @company.example}}, static:*"); err != nil {
 				t.Fatal(err)
 			}
-			if item, err = converge.Make(Kind, "cluster", manager()); err != nil {
+			if item, err = converge.Make(mailitem.Kind, "cluster", manager()); err != nil {
 				t.Fatal(err)
 			}
 			queue(t, a.Root, "deferred/4/4B1F2A3C")

@@ -96,14 +96,6 @@ func (p Places) values(ctx context.Context, names ...string) (map[string]string,
 	return values, err
 }
 
-// Sieve reports whether Dovecot has Sieve and ManageSieve, which Debian has in one package.
-func Sieve(ctx context.Context) bool { return dovecotHas(ctx, "managesieve") }
-
-func dovecotHas(ctx context.Context, program string) bool {
-	libexec, err := command.Output(ctx, "doveconf", "-d", "-h", "libexec_dir")
-	return err == nil && atomicfile.Exists(filepath.Join(libexec, program))
-}
-
 // PlacesAt returns where the files below a root directory are, except those that only Postfix can name.
 func PlacesAt(root string) Places {
 	at := func(path string) string { return filepath.Join(root, path) }

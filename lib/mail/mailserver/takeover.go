@@ -14,6 +14,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/mail/maildir"
 	"iwx/lib/sys/command"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/process"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
@@ -35,7 +36,7 @@ const (
 func Has(ctx context.Context, root string, part Part) bool {
 	switch part {
 	case Filters:
-		return Sieve(ctx)
+		return host.HasSieve(ctx)
 	case Signer:
 		return mail.HasFilter()
 	case Rewriter:
@@ -45,7 +46,7 @@ func Has(ctx context.Context, root string, part Part) bool {
 		el, _ := filepath.Glob("/usr/lib64/sasl2/libplain.so*")
 		return len(debian)+len(el) > 0
 	}
-	return dovecotHas(ctx, "lmtp")
+	return host.DovecotHas(ctx, "lmtp")
 }
 
 // Start begins to start Postfix and Dovecot.

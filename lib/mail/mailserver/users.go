@@ -7,12 +7,6 @@ import (
 	"time"
 )
 
-// Expiry says how long mail stays in two folders; 0 is forever.
-type Expiry struct {
-	Junk  time.Duration `json:"junk,omitempty"`
-	Trash time.Duration `json:"trash,omitempty"`
-}
-
 // checkQuota is the restriction that asks Dovecot whether a mailbox has room. Without an answer, mail is accepted and waits in the queue.
 const checkQuota = "check_policy_service { unix:" + managerQuota + ", default_action=DUNNO, try_limit=1, timeout=10s }"
 

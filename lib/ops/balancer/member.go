@@ -15,7 +15,6 @@ import (
 	"iwx/lib/lb/pulse"
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer/control"
-	"iwx/lib/site/selftest"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -52,7 +51,7 @@ func NodePulse(s *local.Server, keeper *converge.Keeper, manager *api.Client, in
 		Report: func(ctx context.Context, p health.Pulse) error {
 			answer, err := manager.Pulse(ctx, &cluster.PulseRequest{Instance: instance, Pulse: p})
 			if err == nil {
-				selftest.SaveOut(s.Paths, answer.Out)
+				pulse.SaveVerdict(s.Paths, answer.Out)
 			}
 			return err
 		},
@@ -124,6 +123,6 @@ func (r *Readiness) save() (readiness endpoint.Readiness, err error) {
 	readiness = former.Next(eligibility.Unready, eligibility.Unfit)
 	readiness.Broken = map[string]string{}
 	maps.Copy(readiness.Broken, desired.WhyBroken(r.Server.Root))
-	maps.Copy(readiness.Broken, selftest.Out(r.Server.Paths)) // The manager has compared this server with the others.
+	maps.Copy(readiness.Broken, pulse.SavedVerdict(r.Server.Paths)) // The manager has compared this server with the others.
 	return readiness, files.WriteReadiness(readiness)
 }

@@ -11,7 +11,6 @@ import (
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/health"
 	"iwx/lib/lb/pulse"
-	"iwx/lib/site/selftest"
 	"iwx/lib/site/unit"
 )
 
@@ -95,9 +94,9 @@ func (b *balancer) ownPulse(ctx context.Context) error {
 		Broken:   func() map[string]string { return desired.WhyBroken(b.Root) },
 		Drained:  endpoint.Files(b.Health).Drained,
 		Busy:     unit.On(b.Root, nil).BusySites,
-		SelfTest: func() *health.SelfTest { return selftest.Saved(b.Paths) },
+		SelfTest: func() *health.SelfTest { return pulse.SavedSelfTest(b.Paths) },
 		Report: func(_ context.Context, p health.Pulse) error {
-			selftest.SaveOut(b.Paths, b.ReceivePulse(lb.ManagerID, p))
+			pulse.SaveVerdict(b.Paths, b.ReceivePulse(lb.ManagerID, p))
 			return nil
 		},
 		Alive: b.watchdog.Worker("pulse", stuckAfter).Alive, Now: b.Now, Log: b.log,

@@ -16,7 +16,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer/client"
-	"iwx/lib/site/realip"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 )
@@ -70,7 +70,7 @@ func Servers(ctx context.Context, s *local.Server, mounts []converge.MountHealth
 		// balancer has its own list of ports. LoadTraffic does not know what a node's version supports, but the
 		// report shows it.
 		for _, item := range slices.Concat(doc.Items, doc.Unknown) {
-			if status != nil && item.Kind == realip.Kind && !known.Balancing.External && slices.ContainsFunc(status.Items, func(r converge.Result) bool {
+			if status != nil && item.Kind == siteitem.KindClientAddress && !known.Balancing.External && slices.ContainsFunc(status.Items, func(r converge.Result) bool {
 				return r.String() == item.String() && r.State == converge.StateOK && !r.Removal
 			}) {
 				server.Proxied = append(server.Proxied, item.Name)

@@ -115,7 +115,7 @@ func (z *Zones) Named(ctx context.Context, name string) (*dns.Zone, error) {
 
 // Serves reports whether BIND serves the zones here.
 func Serves(server *local.Server) bool {
-	return server.Config.DNS.Provider != "none" && bind.Find(server.Root, nil) != nil
+	return server.Config.DNS.Provider != "none" && host.HasBIND(server.Root)
 }
 
 // Facts describes what all zones take from the cluster, in a phrase each. It returns nil if no zones are served here.

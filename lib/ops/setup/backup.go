@@ -13,7 +13,7 @@ import (
 
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/queue"
-	"iwx/lib/site/sftp"
+	"iwx/lib/site/hostkeys"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
@@ -66,7 +66,7 @@ func (here *Host) PathOf(name string) string {
 	}
 	switch dir, base := path.Split(name); dir {
 	case backupHostKeys + "/":
-		return filepath.Join(sftp.InheritedDir(here.Root), base)
+		return filepath.Join(hostkeys.InheritedDir(here.Root), base)
 	case BackupTemplates + "/":
 		return filepath.Join(here.Templates, base)
 	}
@@ -183,7 +183,7 @@ func (here *Host) CollectBackup(work string) (b Backup, err error) {
 		}
 	}
 
-	for _, key := range sftp.HostKeys(here.Root) {
+	for _, key := range hostkeys.Known(here.Root) {
 		if files, err = addFile(files, backupHostKeys+"/"+filepath.Base(key), key); err != nil {
 			return b, err
 		}

@@ -18,8 +18,8 @@ import (
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge/storage"
-	"iwx/lib/desired"
-	"iwx/lib/site/realip"
+	"iwx/lib/dns/dnsitem"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -75,10 +75,10 @@ func (here *Host) Preflight(role preflight.Role, quorum netip.Addr, manager neti
 		}
 		for _, item := range saved.Desired.Document.Items {
 			switch item.Kind {
-			case desired.KindDNS:
+			case dnsitem.Kind:
 				s.DNS.Provider = "bind"
-			case realip.Kind:
-				var spec realip.Spec
+			case siteitem.KindClientAddress:
+				var spec siteitem.ClientAddress
 				if err := json.Unmarshal(item.Spec, &spec); err != nil {
 					return nil, err
 				}

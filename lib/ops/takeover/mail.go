@@ -16,6 +16,7 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/mail/guard"
 	"iwx/lib/mail/maildir"
+	"iwx/lib/mail/mailitem"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
@@ -130,7 +131,7 @@ func (p *promotion) startMail() error {
 	addresses, begin := context.WithCancel(p.Ctx)
 	if !p.pagesFirst() && !slices.ContainsFunc(profile.Items, func(item converge.Item) bool {
 		var spec mailserver.Spec
-		return item.Kind == mailserver.Kind && item.Decode(&spec) == nil && spec.Listen != nil
+		return item.Kind == mailitem.Kind && item.Decode(&spec) == nil && spec.Listen != nil
 	}) {
 		begin()
 	}

@@ -18,7 +18,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/ops/setup"
-	"iwx/lib/site/sftp"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/systemd"
@@ -82,7 +82,7 @@ func (p *promotion) beginServing(balancing *lb.Setup) error {
 		return err
 	}
 	defer p.awaitMail()
-	for _, kind := range []string{storage.KindExport, sftp.Kind} {
+	for _, kind := range []string{storage.KindExport, siteitem.KindHostKeys} {
 		items, err := p.begin(profile.Document, kind)
 		for _, item := range items {
 			if err == nil {

@@ -24,9 +24,6 @@ import (
 	"iwx/lib/sys/systemd"
 )
 
-// Kind is the kind of the profile's item. Its spec is the database server, as HOST:PORT.
-const Kind = "localhost"
-
 // Variable is the environment variable with which PHP finds further settings. Setting returns its value.
 const Variable = "PHP_INI_SCAN_DIR"
 
@@ -60,7 +57,7 @@ const (
 	serviceUnit = "iwx-localhost.service"
 )
 
-// Applier is the converge.Applier of Kind.
+// Applier is the converge.Applier of siteitem.KindLocalhost.
 type Applier struct{ host.Paths }
 
 // files returns the path and the text of each file for an item. The Forwarder's comes first: PHP needs it to work.

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 
+	"iwx/lib/site/siteitem"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
@@ -53,7 +54,7 @@ func (d dovecot) speaks(ctx context.Context) bool {
 // text returns the configuration file that adds a listener for the PROXY protocol, in the syntax of the
 // installed Dovecot: 2.3 or 2.4. It gets the version without reading the configuration, which is broken
 // while it has the file for another version.
-func (d dovecot) text(ctx context.Context, spec Spec) (string, error) {
+func (d dovecot) text(ctx context.Context, spec siteitem.ClientAddress) (string, error) {
 	version, err := command.Output(ctx, "dovecot", "--version")
 	// currentValue is the prefix that expands a setting, so that the administrator's trusted networks stay.
 	currentValue, addressKey := "$SET:", "listen"
@@ -80,7 +81,7 @@ service %s-login {
 `, currentValue, strings.Join(vhost.Addresses(spec.Balancers), " "), protocol, d.service, addressKey, spec.Listen.Addr(), spec.Listen.Port(), ssl), err
 }
 
-func (d dovecot) differs(ctx context.Context, spec Spec) (bool, error) {
+func (d dovecot) differs(ctx context.Context, spec siteitem.ClientAddress) (bool, error) {
 	content, err := os.ReadFile(d.file())
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil
@@ -92,7 +93,7 @@ func (d dovecot) differs(ctx context.Context, spec Spec) (bool, error) {
 // put writes the file with which Dovecot accepts the PROXY protocol at spec.Listen, or removes it if Dovecot
 // does not provide the protocol. Before the first write, it checks that the port is free. If Dovecot refuses
 // the new file, put restores the former state, unless the former file was refused too.
-func (d dovecot) put(ctx context.Context, spec Spec) (changed bool, err error) {
+func (d dovecot) put(ctx context.Context, spec siteitem.ClientAddress) (changed bool, err error) {
 	if !d.speaks(ctx) {
 		return true, d.drop(ctx)
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/testenv"
 )
@@ -29,12 +30,12 @@ func TestDovecotUpgrade(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	spec := Spec{Balancers: []netip.Prefix{netip.MustParsePrefix("192.0.2.2/32")}}
+	spec := siteitem.ClientAddress{Balancers: []netip.Prefix{netip.MustParsePrefix("192.0.2.2/32")}}
 	services := []string{"imap", "pop3"}
 	apply := func(service string) error {
 		t.Helper()
 		spec.Listen = testenv.FreePort(t, "127.0.0.1")
-		item, err := Item(service, spec)
+		item, err := siteitem.ClientAddressItem(service, spec)
 		if err != nil {
 			t.Fatal(err)
 		}

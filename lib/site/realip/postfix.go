@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"iwx/lib/lb"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
@@ -101,7 +102,7 @@ func entry(addr netip.AddrPort, plain []string) string {
 
 // differs reports whether put would change master.cf. That should have exactly one entry for the PROXY
 // protocol, made from the entry for ordinary clients, or none if there is no such entry.
-func (p postfix) differs(ctx context.Context, spec Spec) (bool, error) {
+func (p postfix) differs(ctx context.Context, spec siteitem.ClientAddress) (bool, error) {
 	entries, err := p.entries(ctx)
 	if err != nil {
 		return false, err
@@ -118,7 +119,7 @@ func (p postfix) differs(ctx context.Context, spec Spec) (bool, error) {
 // put replaces the entry for the PROXY protocol in master.cf with one at spec.Listen, or removes it if
 // Postfix does not provide the service. Before it adds the first one, it checks that the port is free. It
 // uses postconf(1), which does not change a broken file.
-func (p postfix) put(ctx context.Context, spec Spec) (changed bool, err error) {
+func (p postfix) put(ctx context.Context, spec siteitem.ClientAddress) (changed bool, err error) {
 	entries, err := p.entries(ctx)
 	if err != nil {
 		return false, err

@@ -22,7 +22,7 @@ import (
 	"syscall"
 
 	"iwx/lib/converge"
-	"iwx/lib/converge/firewall"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
@@ -31,41 +31,21 @@ import (
 	"iwx/lib/sys/sockets"
 )
 
-// Kind is the kind of the items. There is one for each service, with its name in package lb.
-const Kind = "client-address"
-
-// Spec is the content of an item.
-type Spec struct {
-	Listen      netip.AddrPort    `json:"listen,omitzero"`       // where the service expects the PROXY protocol; none for HTTP without TLS
-	Balancers   []netip.Prefix    `json:"balancers"`             // the proxies that the service trusts
-	CDN         []netip.Prefix    `json:"cdn,omitempty"`         // of "http": the networks whose headers name the visitor and the scheme
-	Passthrough bool              `json:"passthrough,omitempty"` // of "http": the balancers may also connect to port 443, without decrypting
-	Secure      bool              `json:"secure,omitempty"`      // of DefaultHost: also at port 443
-	Dir         string            `json:"dir,omitempty"`         // of SelfTest: the directory of its page
-	Banned      firewall.Networks `json:"banned,omitempty"`      // of Bans
-	Agents      []string          `json:"agents,omitempty"`      // of Agents
-}
-
-// Item returns the item of a service.
-func Item(service string, spec Spec) (converge.Item, error) {
-	return converge.Make(Kind, service, spec)
-}
-
 // program is a program that provides a service on this server. It uses changes of put and drop after
 // the next reload.
 type program interface {
 	String() string
-	differs(ctx context.Context, spec Spec) (bool, error) // from what put would write
+	differs(ctx context.Context, spec siteitem.ClientAddress) (bool, error) // from what put would write
 
 	// put writes the configuration for a spec. If the program refuses that, put restores the old one.
 	// It may return changed with an error. Repeating it is safe.
-	put(ctx context.Context, spec Spec) (changed bool, err error)
+	put(ctx context.Context, spec siteitem.ClientAddress) (changed bool, err error)
 
 	drop(ctx context.Context) error   // undoes put for any spec
 	Reload(ctx context.Context) error // does nothing if the program does not run
 }
 
-// Applier is the converge.Applier of Kind. It ignores programs that are not installed.
+// Applier is the converge.Applier of siteitem.KindClientAddress. It ignores programs that are not installed.
 type Applier struct {
 	Root    string                                               // "" for the server itself
 	Pending string                                               // directory with a file for each program that has yet to reload
@@ -75,7 +55,7 @@ type Applier struct {
 // Check implements converge.Applier. It describes what Apply would do, or returns "" if each program of the
 // service has its configuration and has loaded it.
 func (a *Applier) Check(ctx context.Context, item converge.Item) (change string, err error) {
-	var spec Spec
+	var spec siteitem.ClientAddress
 	if err := item.Decode(&spec); err != nil {
 		return "", err
 	}
@@ -97,13 +77,13 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 		return "", nil
 	}
 	switch item.Name {
-	case Bans, Agents:
+	case siteitem.NameBans, siteitem.NameAgentBans:
 		return "have " + strings.Join(names, " and ") + " refuse the banned visitors", nil
-	case Trusted:
+	case siteitem.NameLoginLimit:
 		return "exempt the cluster's own addresses and its proxies from the limit on logins", nil
-	case SelfTest:
+	case siteitem.NameSelfTest:
 		return "add the self-test's page to " + strings.Join(names, " and "), nil
-	case DefaultHost:
+	case siteitem.NameDefaultHost:
 		return "have " + strings.Join(names, " and ") + " refuse requests for unknown host names", nil
 	}
 	return fmt.Sprintf("configure %s to trust %s for client addresses of %s", strings.Join(names, " and "), strings.Join(vhost.Addresses(slices.Concat(spec.Balancers, spec.CDN)), ", "), item.Name), nil
@@ -111,7 +91,7 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 
 // Apply implements converge.Applier.
 func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
-	var spec Spec
+	var spec siteitem.ClientAddress
 	if err := item.Decode(&spec); err != nil {
 		return err
 	}
@@ -130,7 +110,7 @@ func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
 }
 
 // changeAll calls change for each program of the item's service.
-func (a *Applier) changeAll(ctx context.Context, item converge.Item, spec *Spec) error {
+func (a *Applier) changeAll(ctx context.Context, item converge.Item, spec *siteitem.ClientAddress) error {
 	programs, err := a.programs(ctx, item.Name)
 	if err != nil || len(programs) == 0 {
 		return err
@@ -149,7 +129,7 @@ func (a *Applier) changeAll(ctx context.Context, item converge.Item, spec *Spec)
 // change writes the configuration for spec, or removes it if spec is nil, and has the program reload if
 // anything changed. A marker file exists until that has succeeded, so that the next run repeats a reload
 // that failed or was interrupted.
-func (a *Applier) change(ctx context.Context, item converge.Item, p program, spec *Spec) error {
+func (a *Applier) change(ctx context.Context, item converge.Item, p program, spec *siteitem.ClientAddress) error {
 	pending := a.isPending(item, p)
 	if err := atomicfile.MkdirAll(a.Pending, 0o700); err != nil {
 		return err
@@ -188,9 +168,9 @@ func (a *Applier) isPending(item converge.Item, p program) bool {
 // programs returns the programs that provide a service on this server.
 func (a *Applier) programs(ctx context.Context, service string) (list []program, err error) {
 	switch service {
-	case Trusted:
+	case siteitem.NameLoginLimit:
 		return []program{varnish{unit.On(a.Root, nil)}}, nil
-	case "http", "https", DefaultHost, SelfTest, Bans, Agents:
+	case "http", "https", siteitem.NameDefaultHost, siteitem.NameSelfTest, siteitem.NameBans, siteitem.NameAgentBans:
 		for _, s := range vhost.Find(a.Root) {
 			switch {
 			case !s.Installed():

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"iwx/lib/converge"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/testenv"
 )
 
@@ -25,23 +26,25 @@ type recorder struct {
 // errDied is the error of an interrupted run.
 var errDied = errors.New("the power is cut")
 
-func (p *recorder) String() string                                  { return "recorder" }
-func (p *recorder) differs(_ context.Context, s Spec) (bool, error) { return p.is != text(s), nil }
+func (p *recorder) String() string { return "recorder" }
+func (p *recorder) differs(_ context.Context, s siteitem.ClientAddress) (bool, error) {
+	return p.is != text(s), nil
+}
 func (p *recorder) drop(context.Context) error {
 	p.is, p.done = "", append(p.done, "drop")
 	return nil
 }
 func (p *recorder) Reload(context.Context) error { p.done = append(p.done, "reload"); return nil }
-func text(s Spec) string                         { return s.Balancers[0].String() }
+func text(s siteitem.ClientAddress) string       { return s.Balancers[0].String() }
 func httpItem(t *testing.T, a string) converge.Item {
-	item, err := Item("http", Spec{Balancers: []netip.Prefix{netip.MustParsePrefix(a + "/32")}})
+	item, err := siteitem.ClientAddressItem("http", siteitem.ClientAddress{Balancers: []netip.Prefix{netip.MustParsePrefix(a + "/32")}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return item
 }
 
-func (p *recorder) put(_ context.Context, s Spec) (bool, error) {
+func (p *recorder) put(_ context.Context, s siteitem.ClientAddress) (bool, error) {
 	if p.refuses == text(s) {
 		return false, errors.New("syntax error")
 	}
@@ -60,7 +63,7 @@ func TestChange(t *testing.T) {
 	p := &recorder{refuses: "192.0.2.9/32"}
 	apply := func(address string) error {
 		item := httpItem(t, address)
-		var spec Spec
+		var spec siteitem.ClientAddress
 		if err := item.Decode(&spec); err != nil {
 			t.Fatal(err)
 		}
@@ -116,7 +119,7 @@ func TestUnknownService(t *testing.T) {
 	a := &Applier{Root: t.TempDir(), Pending: filepath.Join(t.TempDir(), "clients"), Lock: func(context.Context) (func(), error) {
 		return nil, errors.New("nothing is to be locked")
 	}}
-	item, err := Item("gopher", Spec{Balancers: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}})
+	item, err := siteitem.ClientAddressItem("gopher", siteitem.ClientAddress{Balancers: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}})
 	if err != nil {
 		t.Fatal(err)
 	}

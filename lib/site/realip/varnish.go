@@ -6,24 +6,22 @@ import (
 	"net/netip"
 	"slices"
 
+	"iwx/lib/site/siteitem"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/lists"
 )
-
-// Trusted is the name of the item whose Balancers are exempt from the limit on logins.
-const Trusted = "login-limit"
 
 // varnish is the page cache, which limits logins.
 type varnish struct{ units unit.Units }
 
 func (varnish) String() string { return "varnish" }
 
-func (v varnish) differs(_ context.Context, spec Spec) (bool, error) {
+func (v varnish) differs(_ context.Context, spec siteitem.ClientAddress) (bool, error) {
 	return !slices.Equal(v.units.Trusted(), spec.Balancers), nil
 }
 
-func (v varnish) put(_ context.Context, spec Spec) (changed bool, err error) {
+func (v varnish) put(_ context.Context, spec siteitem.ClientAddress) (changed bool, err error) {
 	return true, atomicfile.Write(v.units.TrustedFile(), []byte(lists.Join(spec.Balancers, " ", netip.Prefix.String)), 0o600)
 }
 

@@ -3,23 +3,9 @@ package realip
 import (
 	"context"
 
+	"iwx/lib/site/siteitem"
 	"iwx/lib/site/vhost"
 )
-
-// DefaultHost is the name of the item that has web servers refuse requests for names without a
-// site, see vhost.Server.DefaultHost. The Balancers of its Spec are the servers that send health
-// checks. It is of this Kind because a server whose item of this Kind fails, like a node of the
-// previous version, still takes traffic.
-const DefaultHost = "default-host"
-
-// SelfTest is the name of the item with the virtual host of package selftest. It is of this Kind for the same reason.
-const SelfTest = "self-test"
-
-// Bans is the name of the item that has web servers refuse the visitors whose addresses only they can see.
-const Bans = "bans"
-
-// Agents is the name of the item that has web servers refuse user agents.
-const Agents = "agent-bans"
 
 // web is a web server, for HTTP without TLS or for one of the items above.
 type web struct {
@@ -29,15 +15,15 @@ type web struct {
 
 func (w web) String() string { return w.Name }
 
-func (w web) changes(spec Spec) []vhost.Change {
+func (w web) changes(spec siteitem.ClientAddress) []vhost.Change {
 	switch w.service {
-	case DefaultHost:
+	case siteitem.NameDefaultHost:
 		return []vhost.Change{w.DefaultHost(spec.Balancers, spec.Secure)}
-	case Bans:
+	case siteitem.NameBans:
 		return []vhost.Change{w.Bans(spec.Banned)}
-	case Agents:
+	case siteitem.NameAgentBans:
 		return []vhost.Change{w.AgentBans(spec.Agents)}
-	case SelfTest:
+	case siteitem.NameSelfTest:
 		return []vhost.Change{w.SelfTest(spec.Dir)}
 	}
 	if spec.CDN != nil {
@@ -46,11 +32,11 @@ func (w web) changes(spec Spec) []vhost.Change {
 	return []vhost.Change{w.Forwarded(spec.Balancers), w.Passthrough(spec.Passthrough)}
 }
 
-func (w web) differs(_ context.Context, spec Spec) (bool, error) {
+func (w web) differs(_ context.Context, spec siteitem.ClientAddress) (bool, error) {
 	return w.Missing(w.changes(spec)) != nil, nil
 }
 
-func (w web) put(ctx context.Context, spec Spec) (changed bool, err error) {
+func (w web) put(ctx context.Context, spec siteitem.ClientAddress) (changed bool, err error) {
 	if spec.Secure {
 		if err := w.MakeDefaultCertificate(); err != nil {
 			return false, err
@@ -60,7 +46,7 @@ func (w web) put(ctx context.Context, spec Spec) (changed bool, err error) {
 	return err == nil, err
 }
 
-func (w web) drop(ctx context.Context) error { return w.Put(ctx, w.changes(Spec{})) }
+func (w web) drop(ctx context.Context) error { return w.Put(ctx, w.changes(siteitem.ClientAddress{})) }
 
 // webTLS is a web server, for HTTPS that balancers pass through.
 type webTLS struct{ *vhost.Server }
@@ -68,7 +54,7 @@ type webTLS struct{ *vhost.Server }
 func (w webTLS) String() string { return w.Name }
 
 // differs also returns true if a virtual host has changed: put has to compare the ports again.
-func (w webTLS) differs(_ context.Context, spec Spec) (bool, error) {
+func (w webTLS) differs(_ context.Context, spec siteitem.ClientAddress) (bool, error) {
 	c, idle := w.Proxied(spec.Listen, spec.Balancers), w.Unproxied()
 	same := w.Difference(c.Domain, c.Text) == "" || w.Difference(idle.Domain, idle.Text) == ""
 	return !same || w.ChangedSinceCovered(), nil
@@ -77,7 +63,7 @@ func (w webTLS) differs(_ context.Context, spec Spec) (bool, error) {
 // put has the web server accept the PROXY protocol for HTTPS at spec.Listen, if it serves anything at port
 // 443. If a virtual host of port 443 is missing at that port, clients would get another site there: then put
 // removes the listener, and fails.
-func (w webTLS) put(ctx context.Context, spec Spec) (changed bool, err error) {
+func (w webTLS) put(ctx context.Context, spec siteitem.ClientAddress) (changed bool, err error) {
 	servesTLS, err := w.CheckTLSHostsAt(ctx, spec.Listen.Port())
 	if err != nil {
 		changed = w.HasProxied()
@@ -103,5 +89,5 @@ func (w webTLS) put(ctx context.Context, spec Spec) (changed bool, err error) {
 }
 
 func (w webTLS) drop(ctx context.Context) error {
-	return w.Put(ctx, []vhost.Change{w.Proxied(Spec{}.Listen, nil)})
+	return w.Put(ctx, []vhost.Change{w.Proxied(siteitem.ClientAddress{}.Listen, nil)})
 }

@@ -11,41 +11,12 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
-	"net/netip"
 	"os"
 	"path/filepath"
-	"time"
 
-	"iwx/lib/converge"
-	"iwx/lib/lb/health"
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/host"
-	"iwx/lib/sys/wait"
 )
-
-// Kind is the kind of the profile's item with the Spec.
-const Kind = "self-test"
-
-// Spec says what a server tests.
-type Spec struct {
-	Dir string         `json:"dir,omitempty"` // of the page; "" unless the server gets web visitors
-	Web netip.AddrPort `json:"web,omitzero"`
-
-	// The manager's ports to which a node passes the clients of the mailboxes; zero for a service that it does not have.
-	IMAP netip.AddrPort `json:"imap,omitzero"`
-	POP3 netip.AddrPort `json:"pop3,omitzero"`
-}
-
-// SpecOf returns the Spec among the items of a profile, which is zero if there is none.
-func SpecOf(items []converge.Item) (spec Spec) {
-	for _, item := range items {
-		if item.Kind == Kind {
-			_ = item.Decode(&spec) // The item's applier reports an error.
-		}
-	}
-	return spec
-}
 
 // nobody is the user and group that run the page. They exist on every server, and own no site.
 const nobody = 65534
@@ -107,34 +78,4 @@ func Publish(dir string, settings *Settings) (err error) {
 	put("page.php", page, 0o644)
 	put("index.html", staticPage, 0o644)
 	return err
-}
-
-// resultLasts is how long a saved result counts. It bridges a restart of iwx-queued.
-const resultLasts = 30 * time.Second
-
-// Saved returns the latest result of this server, or nil if there is no recent one.
-func Saved(p host.Paths) (result *health.SelfTest) {
-	readRecent(p.SelfTest, &result)
-	return result
-}
-
-// SaveOut saves the manager's verdict, cluster.PulseAnswer.Out, for the health endpoint.
-func SaveOut(p host.Paths, out map[string]string) {
-	if len(out) == 0 {
-		_ = os.Remove(p.SelfTestOut) // It is usually missing.
-		return
-	}
-	_ = atomicfile.WriteJSON(p.SelfTestOut, out) // The next pulse tries again.
-}
-
-// Out returns the saved verdict. It expires when the manager falls silent, since the other servers may then be no better.
-func Out(p host.Paths) (out map[string]string) {
-	readRecent(p.SelfTestOut, &out)
-	return out
-}
-
-func readRecent(path string, into any) {
-	if info, err := os.Stat(path); err == nil && wait.FileAge(info.ModTime()) <= resultLasts {
-		_ = atomicfile.ReadJSON(path, into) // A damaged file counts as a missing one.
-	}
 }

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"iwx/lib/lb/health"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
 	"iwx/lib/site/weblog"
@@ -49,7 +50,7 @@ type Tester struct {
 
 // Test runs the steps that spec asks for, and returns nil if there are none. A failure is confirmed by a second try,
 // since a reload of the web server can cut a request short.
-func (t *Tester) Test(ctx context.Context, spec Spec) *health.SelfTest {
+func (t *Tester) Test(ctx context.Context, spec siteitem.SelfTest) *health.SelfTest {
 	if t.load == (load{}) { // The average since boot says nothing about the load right now.
 		t.load = readLoad()
 	}
@@ -151,7 +152,7 @@ func (r *round) responds() bool {
 }
 
 // web tests the path of a page from front to back, so that the first failure names the cause.
-func (r *round) web(spec Spec) {
+func (r *round) web(spec siteitem.SelfTest) {
 	if spec.Dir == "" {
 		r.dropUnit(r.ctx)
 		return

@@ -1,17 +1,15 @@
 package sftp
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"iwx/lib/converge"
+	"iwx/lib/site/hostkeys"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
@@ -23,41 +21,13 @@ import (
 // choose a key by address, and already listens on all addresses. So nftables passes connections for the cluster's
 // addresses to another port, where systemd starts an sshd with those keys and the usual configuration.
 
-// Kind is the kind of the item with which a manager presents the inherited keys. Its spec is a list of addresses.
-const Kind = "sftp"
-
 const (
 	socketUnit = "iwx-sftp.socket"
 	socketPort = 2486 // as in that unit
 	table      = "inet iwx-sftp"
 )
 
-// InheritedDir returns the directory of the inherited host keys below root.
-func InheritedDir(root string) string { return sshd(root).at("etc/ssh/iwx-host-keys") }
-
-func keysIn(dir string) []string {
-	files, _ := filepath.Glob(filepath.Join(dir, "ssh_host_*_key"))
-	return files
-}
-
-// HostKeys returns the files of the host keys that customers know: the inherited ones, or else this server's own.
-func HostKeys(root string) []string {
-	if files := keysIn(InheritedDir(root)); files != nil {
-		return files
-	}
-	return keysIn(sshd(root).at("etc/ssh"))
-}
-
-// Inherited reports whether customers know other host keys than this server's own.
-func Inherited(root string) bool {
-	return slices.ContainsFunc(keysIn(InheritedDir(root)), func(file string) bool {
-		inherited, _ := os.ReadFile(file)
-		own, _ := os.ReadFile(sshd(root).at("etc/ssh/" + filepath.Base(file)))
-		return !bytes.Equal(inherited, own)
-	})
-}
-
-// Applier is the converge.Applier of Kind. Run is iwx's directory below /run.
+// Applier is the converge.Applier of siteitem.KindHostKeys. Run is iwx's directory below /run.
 type Applier struct{ Run string }
 
 // environment returns the file from which the unit takes sshd's options. It also records the rules.
@@ -84,7 +54,7 @@ func (a Applier) render(ctx context.Context, item converge.Item) (rules, environ
 		family := map[bool]string{true: "ip", false: "ip6"}[addr.Is4()]
 		rules += fmt.Sprintf("add rule %s in %s daddr %s tcp dport %s tcp dport set %d; ", table, family, addr, port, socketPort)
 	}
-	return rules, "# " + rules + "\nHOST_KEYS=-h " + strings.Join(HostKeys(""), " -h ") + "\n", nil
+	return rules, "# " + rules + "\nHOST_KEYS=-h " + strings.Join(hostkeys.Known(""), " -h ") + "\n", nil
 }
 
 // Check implements converge.Applier.

@@ -19,9 +19,6 @@ import (
 // guessing. Instead, two lines in sshd's PAM configuration pass the logins of these users to Login. That also works
 // where OpenSSH has no PerSourcePenalties: before version 9.8, and in iwx-sftp@.service.
 
-// PasswordKind is the kind of the profile's item that allows passwords. It has no spec.
-const PasswordKind = "sftp-passwords"
-
 func (s sshd) pam() string           { return s.at("etc/pam.d/sshd") }
 func (s sshd) passwords() string     { return s.at("etc/ssh/iwx-passwords") } // exists while they are allowed
 func (s sshd) passwordUsers() string { return filepath.Join(s.passwords(), "users") }

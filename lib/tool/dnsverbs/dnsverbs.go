@@ -179,7 +179,7 @@ func changeCatalog(c *cli.Context, server *local.Server, name string, change fun
 	}
 	if z.Cluster.DNS == nil {
 		hint := "set dns.provider = \"bind\" in " + server.Paths.Config
-		if bind.Find(server.Root, nil) == nil {
+		if !host.HasBIND(server.Root) {
 			hint = host.FamilyOf("").Install(host.BIND) + ", and " + hint
 		}
 		return fault.Hint(fault.New(fault.Failed, "iwx does not serve DNS here yet"), "%s", hint)

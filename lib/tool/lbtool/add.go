@@ -9,7 +9,6 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
-	"iwx/lib/mail/mailserver"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -116,7 +115,7 @@ func (v *addVerb) policies(c *cli.Context, b *balancing) ([]lb.Policy, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !slices.Contains(v.Services, "4190") && (len(domains) == 0 || !mailserver.Sieve(c)) {
+	if !slices.Contains(v.Services, "4190") && (len(domains) == 0 || !host.HasSieve(c)) {
 		services = slices.DeleteFunc(services, func(s lb.Service) bool { return s == manageSieve() })
 	}
 

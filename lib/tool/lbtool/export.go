@@ -9,7 +9,7 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/lb/export"
 	"iwx/lib/ops/balancer"
-	"iwx/lib/site/realip"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 )
@@ -51,7 +51,7 @@ func (v *exportVerb) Run(c *cli.Context, b *balancing) error {
 	if v.Format == "haproxy" || v.Format == "nginx" {
 		plan.PassClientAddresses(c, b.Setup.External && len(b.Config.LB.TrustedProxies()) > 0, func() {
 			defer b.AnnounceIfSlow("wait for the servers to open their ports for the PROXY protocol")()
-			if err := b.AwaitItems(c, 30*time.Second, realip.Kind); err != nil {
+			if err := b.AwaitItems(c, 30*time.Second, siteitem.KindClientAddress); err != nil {
 				c.Warnf("%s", fault.Message(err))
 			}
 		})

@@ -8,6 +8,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 )
 
 type vacationVerb struct {
@@ -27,7 +28,7 @@ func (v *vacationVerb) Run(c *cli.Context, m *mailboxes) error {
 	}
 	text := ""
 	if !v.End {
-		if !mailserver.Sieve(c) {
+		if !host.HasSieve(c) {
 			return fault.Hint(fault.New(fault.Failed, "Dovecot's Sieve is not installed"), mailserver.InstallHint)
 		}
 		if c.IsTerminal(c.Stdin) {

@@ -12,7 +12,6 @@ import (
 	"sync"
 
 	"iwx/lib/cli"
-	"iwx/lib/dns/bind"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
@@ -60,7 +59,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if editor.Config.DNS.Provider == "" && bind.Find(editor.Root, nil) == nil {
+	if editor.Config.DNS.Provider == "" && !host.HasBIND(editor.Root) {
 		what := ch.Specs[0].Domain
 		if len(ch.Specs) > 1 {
 			what = cascade.Describe(ch.Specs)

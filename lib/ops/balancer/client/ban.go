@@ -15,7 +15,7 @@ import (
 	"iwx/lib/converge/firewall"
 	"iwx/lib/desired"
 	"iwx/lib/site"
-	"iwx/lib/site/realip"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -126,7 +126,7 @@ func (b *Balancing) AwaitBans(ctx context.Context, limit time.Duration) error {
 		return fault.Hint(fault.New(fault.Unhealthy, "iwx-queued is not running, so the change is not in effect yet"), "systemctl start iwx-queued")
 	}
 	err := b.awaitItems(ctx, limit, func(kind, name string) bool {
-		return kind == firewall.Kind && name == firewall.BansItem || kind == realip.Kind && (name == realip.Bans || name == realip.Agents)
+		return kind == firewall.Kind && name == firewall.BansItem || kind == siteitem.KindClientAddress && (name == siteitem.NameBans || name == siteitem.NameAgentBans)
 	})
 	if err != nil {
 		return err

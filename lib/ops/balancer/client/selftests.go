@@ -6,9 +6,9 @@ import (
 
 	"iwx/lib/condition"
 	"iwx/lib/lb"
+	"iwx/lib/lb/pulse"
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer/control"
-	"iwx/lib/site/selftest"
 	"iwx/lib/sys/lists"
 )
 
@@ -21,7 +21,7 @@ func SelfTests(ctx context.Context, server *local.Server) []condition.Condition 
 		report, _ := control.Status(ctx, server.Balance)
 		return Findings(report.Findings)
 	}
-	if own := selftest.Saved(server.Paths); own != nil {
+	if own := pulse.SavedSelfTest(server.Paths); own != nil {
 		return Findings(lb.Findings([]lb.Tested{{Name: server.Identity.Name, SelfTest: own}}))
 	}
 	return nil

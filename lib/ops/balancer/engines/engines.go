@@ -20,7 +20,7 @@ import (
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/ops/balancer/pathtest"
 	"iwx/lib/ops/setup/feature"
-	"iwx/lib/site/realip"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
@@ -86,7 +86,7 @@ func useEngine(ctx context.Context, b *client.Balancing, name string) error {
 		return nil
 	}
 	defer b.AnnounceIfSlow("wait for the servers to follow")()
-	if err := b.AwaitItems(ctx, 3*time.Minute, vip.Kind, realip.Kind); err != nil {
+	if err := b.AwaitItems(ctx, 3*time.Minute, vip.Kind, siteitem.KindClientAddress); err != nil {
 		b.Warnf("%s", fault.Message(err))
 	}
 	// The daemon adds a node a moment after it has followed. The status explains one that stays out.

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/dns/bind"
 	"iwx/lib/ops/sites"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
@@ -87,7 +86,7 @@ func (p *Plan) setAuthority(s *site.Site) error {
 // certificate authority validates a wildcard.
 func (p *Plan) checkWildcards(s *site.Site) error {
 	i := slices.IndexFunc(s.Aliases, func(name string) bool { return strings.HasPrefix(name, site.Wildcard) })
-	if i < 0 || p.editor.Config.DNS.Provider != "none" && bind.Find(p.editor.Root, nil) != nil {
+	if i < 0 || p.editor.Config.DNS.Provider != "none" && host.HasBIND(p.editor.Root) {
 		return nil
 	}
 	if providers, err := p.editor.Store.DNSProviders(p.ctx); err != nil || len(providers) > 0 { // A CNAME may lead to any of them.

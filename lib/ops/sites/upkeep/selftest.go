@@ -19,9 +19,10 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/desired"
 	"iwx/lib/lb/health"
+	"iwx/lib/lb/pulse"
 	"iwx/lib/local"
-	"iwx/lib/site/realip"
 	"iwx/lib/site/selftest"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
@@ -53,8 +54,8 @@ func (t *SelfTester) Run(ctx context.Context) error {
 		}
 		return nil
 	}}
-	first := selftest.Saved(t.Server.Paths)
-	if first == nil && t.spec() != (selftest.Spec{}) {
+	first := pulse.SavedSelfTest(t.Server.Paths)
+	if first == nil && t.spec() != (siteitem.SelfTest{}) {
 		first = &health.SelfTest{Pending: true}
 	}
 	t.save(first)
@@ -79,11 +80,11 @@ func (t *SelfTester) Run(ctx context.Context) error {
 }
 
 // spec returns what this server tests. The web is left out until the web server has the page's virtual host.
-func (t *SelfTester) spec() selftest.Spec {
+func (t *SelfTester) spec() siteitem.SelfTest {
 	items := t.Keeper.Desired()
-	spec := selftest.SpecOf(items)
-	unapplied := t.Keeper.Status().Unapplied(items, func(kind string) bool { return kind == realip.Kind })
-	if slices.ContainsFunc(unapplied, func(r converge.Result) bool { return r.Name == realip.SelfTest }) {
+	spec := siteitem.SelfTestOf(items)
+	unapplied := t.Keeper.Status().Unapplied(items, func(kind string) bool { return kind == siteitem.KindClientAddress })
+	if slices.ContainsFunc(unapplied, func(r converge.Result) bool { return r.Name == siteitem.NameSelfTest }) {
 		spec.Dir = ""
 	}
 	return spec

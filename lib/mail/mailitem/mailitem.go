@@ -1,0 +1,57 @@
+// Package mailitem declares the item of a profile that makes a server handle the cluster's mail. Package desired fills
+// it in, and package mailserver applies it. Keeping the two apart lets a tool describe a server without the driver.
+package mailitem
+
+import (
+	"net/netip"
+	"time"
+)
+
+// Kind is the kind of the item with which a server serves the cluster's mail.
+const Kind = "mail"
+
+// Mailboxes is the directory with the mailboxes, each in DOMAIN/NAME.
+const Mailboxes = "/srv/iwx-mail"
+
+// Spec is the content of the item: what a server needs to know besides the mail.Directory.
+type Spec struct {
+	Manager        netip.Addr     `json:"manager"`          // the server with the mailboxes
+	HasMailboxes   bool           `json:"here,omitempty"`   // it is this one
+	Nodes          []netip.Prefix `json:"nodes,omitempty"`  // the others, whose mail it takes
+	FormerNodeAddr netip.Addr     `json:"own,omitzero"`     // on the manager: the address that it had as a node
+	Local          []netip.Prefix `json:"local,omitempty"`  // from which programs of this server send mail
+	Listen         []netip.Addr   `json:"listen,omitempty"` // none: all addresses
+	Hosts          []string       `json:"hosts,omitempty"`  // names with a certificate of their own
+	Revision       string         `json:"revision"`         // of the directory
+
+	Alerts []string `json:"alerts,omitempty"` // addresses to which this node reports a silent manager
+
+	SiteHourly int `json:"site_hourly,omitempty"` // conf.Mail.SiteHourly, on the manager
+
+	Expiry Expiry `json:"expiry,omitzero"` // on the manager
+
+	SendmailOnly string `json:"sendmail_only,omitempty"` // ids of the users that cannot connect to SMTP, "20000-29999"
+
+	// Only servers that announce cluster.Registration.MailRelay get the following.
+	Certified      bool           `json:"certified,omitempty"`       // on a node: the manager recognizes its certificate
+	CertifiedNodes []netip.Prefix `json:"certified_nodes,omitempty"` // on the manager: the Nodes that have to show theirs
+	AccountHourly  int            `json:"account_hourly,omitempty"`  // conf.Mail.AccountHourly, on the manager
+	SRSDomain      string         `json:"srs_domain,omitempty"`      // conf.Mail.SRSDomain, on the manager
+	MessageMiB     int            `json:"message_mib,omitempty"`     // conf.Mail.MessageMiB
+	Proxy          *Proxy         `json:"proxy,omitempty"`           // nil: no mail port expects the PROXY protocol
+}
+
+// Expiry says how long mail stays in two folders; 0 is forever.
+type Expiry struct {
+	Junk  time.Duration `json:"junk,omitempty"`
+	Trash time.Duration `json:"trash,omitempty"`
+}
+
+// Proxy says who may connect to the mail ports that expect the PROXY protocol. Postfix believes any client there, and
+// Dovecot any program at a balancer's address, so the kernel has to keep the others out.
+type Proxy struct {
+	Addr      netip.Addr     `json:"addr"`
+	Ports     []uint16       `json:"ports"`
+	Balancers []netip.Prefix `json:"balancers"`
+	SiteUIDs  string         `json:"site_uids"` // "20000-29999"; sites on the manager share the balancer's address
+}
