@@ -2,7 +2,6 @@ package desired
 
 import (
 	"cmp"
-	"context"
 	"net/netip"
 	"slices"
 
@@ -10,9 +9,7 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/pulse"
-	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/siteitem"
-	"iwx/lib/site/unit"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/host"
 )
@@ -35,20 +32,6 @@ func Watched(doc converge.Document) (w pulse.Watch, err error) {
 	}
 	return w, nil
 }
-
-// passiveApplier is the applier of items with a T that the daemon reads itself. It has nothing to apply.
-type passiveApplier[T any] struct{}
-
-// Check implements converge.Applier.
-func (passiveApplier[T]) Check(_ context.Context, item converge.Item) (string, error) {
-	return "", item.Decode(new(T))
-}
-
-// Apply implements converge.Applier.
-func (passiveApplier[T]) Apply(context.Context, converge.Item) error { return nil }
-
-// Remove implements converge.Applier.
-func (passiveApplier[T]) Remove(context.Context, converge.Item) error { return nil }
 
 // addEndpoint adds the item for a server's health endpoint, which an external balancer asks about
 // the server's services.
@@ -148,13 +131,4 @@ func (c *Cluster) ownAddresses() (list []netip.Prefix) {
 	}
 	slices.SortFunc(list, netip.Prefix.Compare)
 	return slices.Compact(list)
-}
-
-// WhyBroken returns why services of this server fail their clients, although they answer the checks, by the name
-// of the service; nil if none does.
-func WhyBroken(root string) map[string]string {
-	if why := cmp.Or(unit.On(root, nil).WhyStopped(), phpfpm.WhyStopped(root)); why != "" {
-		return map[string]string{"http": why, "https": why}
-	}
-	return nil
 }

@@ -1,16 +1,13 @@
-// Package desired makes the profiles of the manager and its nodes, the documents of their desired
-// state, and applies them. The daemon uses it all the time, iwx-cluster-setup to apply a profile
-// now or to remove everything.
+// Package desired describes what the manager and its nodes should be: it makes their profiles. It changes no server, and
+// imports no driver of sites, mail, DNS or databases, so that any tool can compare a node's report with its profile.
 //
-// Package converge has the rules; this package has the kinds of items. ReloadLimiter (reload.go)
-// reloads the programs that a change of their configuration needs, and Inspector (sites.go) finds sites
-// that are not as they were applied.
+// A profile travels like this: Cluster makes a document for each server from the settings and the members. The manager
+// sends it with the answer to a poll that names another version. The node's converge.Keeper has each item applied by
+// the Applier of its kind, and the results go with the next report.
 //
-// A profile travels like this: Cluster makes a document for each server from the settings and the
-// members. The manager sends it with the answer to a poll that names another version. The node's
-// converge.Keeper has each item applied by the Applier of its kind, and the results go with the next
-// report. To add a kind, write an applier in the package of its field, and add it and its items
-// here.
+// To add a kind of item, declare it with its spec in the subject's item package (siteitem, mailitem or dnsitem), add it
+// to Cluster.Documents or Cluster.Manager, and return its applier from the subject's function Appliers. Package
+// ops/appliers lists those functions.
 package desired
 
 import (
@@ -20,148 +17,27 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
-	"log/slog"
 	"net/netip"
-	"path/filepath"
 	"slices"
-	"time"
 
 	"iwx/lib/alert"
 	"iwx/lib/cluster"
-	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/converge"
-	"iwx/lib/converge/firewall"
-	"iwx/lib/converge/storage"
 	"iwx/lib/dns/dnsitem"
 	"iwx/lib/lb"
-	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/pulse"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailitem"
 	"iwx/lib/site/hostkeys"
-	"iwx/lib/site/localhost"
-	"iwx/lib/site/realip"
-	"iwx/lib/site/sftp"
-	"iwx/lib/site/siteitem"
-	"iwx/lib/site/vhost"
 	"iwx/lib/state"
-	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
-	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
-	"iwx/lib/sys/systemd"
 )
-
-// Converger returns the converger of this server, with an applier for each kind of item in its role. turn may
-// be nil, see ReloadLimiter.
-func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn AskTurn) *converge.Converger {
-	health := &endpoint.Applier{Files: endpoint.Files(s.Health)}
-	list := map[string]converge.Applier{endpoint.Kind: health, standby.Kind: standbyApplier{standby.Applier{Key: standby.Key(s.StandbyKey)}, s}}
-	if !s.Sandboxed() { // else an administrator starts the health endpoint by hand
-		health.Systemctl = systemd.Do
-
-		// The shared storage.
-		prober := NewProber(now)
-		list[storage.KindExport] = &storage.Exporter{File: storage.ExportsFile, Table: storage.TableFile, Leases: storage.LeasesFile, Command: command.Run, Systemctl: systemd.Do}
-		list[storage.KindMount] = &storage.Mounter{
-			UnitDir: storage.UnitDir, KeyDir: filepath.Dir(s.State), Mountinfo: host.Mountinfo, Systemctl: systemd.Do, SourcePorts: storage.SourcePortsDir, Services: lb.Ports(lb.Services()), Client: storage.LocalClient(),
-			Try: func(ctx context.Context, m storage.Mount) error {
-				return storage.Try(ctx, command.Run, s.Run, m)
-			},
-			Admit: func(ctx context.Context, m storage.Mount) error {
-				if s.IsManager() || m.Source == storage.Source(s.Identity.Manager.Addr().String(), m.Path) {
-					return nil // Setup has tested it, or it is the manager's own.
-				}
-				return storage.Sharing{Command: command.Run, Dir: s.Run}.FromNewNode(ctx, m)
-			},
-			Health: func(ctx context.Context, m storage.Mount) converge.MountHealth {
-				return prober.Check(ctx, []storage.Mount{m})[0]
-			},
-			Mounted:  vhost.DropLocalViews,
-			FetchKey: func(ctx context.Context) (string, error) { return fetchCephKey(ctx, s, now) },
-		}
-		list[firewall.Kind] = firewallApplier{server: s}
-		list[siteitem.KindHostKeys] = sftp.Applier{Run: s.Run}
-		list[vip.Kind] = &vip.Applier{
-			ChangesFile: s.Addresses, Sys: "/proc/sys", Own: func() netip.Addr { return s.Identity.Address },
-			ProbeAddress: host.ProbeAddress, Announce: host.Announce, Command: command.Run,
-		}
-	}
-	list[failover.Kind], list[failover.KindCorosync] = passiveApplier[failover.Spec]{}, failover.Corosync{Root: s.Root}
-	list[siteitem.KindSelfTest] = passiveApplier[siteitem.SelfTest]{}
-	list[siteitem.KindLocalhost] = localhost.Applier{Paths: s.Paths}
-	list[siteitem.KindPasswords] = passwordApplier{s}
-	list[KindWeb] = ReloadLimiter{Server: s, Now: now}
-
-	// While this applier changes the configuration of a program, nothing reloads that or changes sites, so
-	// that no untested configuration is loaded.
-	list[siteitem.KindClientAddress] = &realip.Applier{Root: s.Root, Pending: s.Clients, Lock: func(ctx context.Context) (func(), error) {
-		l := ReloadLimiter{Server: s, Now: now, Turn: turn}
-		sites, end, err := l.lockSites(ctx)
-		if err != nil {
-			return nil, err
-		}
-		unlock, err := l.lock(ctx)
-		if err != nil {
-			end()
-			sites.Close()
-			return nil, err
-		}
-		return func() { unlock(); end(); sites.Close() }, nil
-	}}
-
-	list[mailitem.Kind] = mailApplier(s, now)
-	list[dnsitem.Kind] = &primaryApplier{zoneApplier: zoneApplier{s, now}}
-	if !s.IsManager() {
-		list[dnsitem.Kind] = secondaryApplier{zoneApplier{s, now}}
-		list[KindManager] = &managerApplier{server: s, now: now}
-		list[KindWatch], list[alert.Kind] = passiveApplier[pulse.Watch]{}, passiveApplier[alert.Spec]{}
-		list[statebackup.CopyKind] = statebackup.Copier{Shelf: s.Shelf(), Now: now, Fetch: func(ctx context.Context, name string, w io.Writer) error {
-			client, err := s.ManagerClient(ctx, nil, now)
-			if err != nil {
-				return err
-			}
-			defer client.Close()
-			return client.Backup(ctx, name, w)
-		}}
-	}
-	return &converge.Converger{
-		Appliers: list, Journal: s.Store.Profile(),
-		Lock: func(ctx context.Context) (unlock func(), err error) {
-			f, err := daemon.WaitLock(ctx, s.ProfileLock, lockWait, "applying this server's profile")
-			if err != nil {
-				return nil, err
-			}
-			return func() { f.Close() }, nil
-		},
-		Limits: map[string]time.Duration{
-			statebackup.CopyKind: copyLimit, dnsitem.Kind: zonesLimit,
-			storage.KindMount: unitsLimit, storage.KindExport: unitsLimit, endpoint.Kind: unitsLimit, mailitem.Kind: unitsLimit, siteitem.KindClientAddress: unitsLimit, KindWeb: unitsLimit,
-			failover.KindCorosync: unitsLimit, siteitem.KindHostKeys: unitsLimit, siteitem.KindPasswords: unitsLimit, siteitem.KindLocalhost: unitsLimit,
-		},
-		Now: now, Log: log,
-	}
-}
-
-// copyLimit allows a backup of a gigabyte over 1 Mbit/s; the manager cuts off a
-// transfer without progress long before.
-const copyLimit = 2 * time.Hour
-
-// zonesLimit is enough for 10,000 new zones on a slow server. For a thousand, BIND needs seconds.
-const zonesLimit = 10 * time.Minute
-
-// unitsLimit allows an overloaded systemd a minute for each of several calls.
-const unitsLimit = 5 * time.Minute
-
-// lockWait limits the wait for a lock. The daemon and a tool may converge at the same time, and
-// an overloaded systemd makes that take minutes.
-const lockWait = unitsLimit
 
 // Load reads the cluster from the manager's state and the settings in s.
 func Load(ctx context.Context, s *local.Server) (*Cluster, error) {
@@ -284,21 +160,6 @@ func Desired(ctx context.Context, s *local.Server) (converge.Revision, error) {
 	return doc.Revision(), err
 }
 
-// TakeBack removes everything that was applied of this server's profile. The error names the items
-// that it could not remove; call it again for those. End the daemon first, which would apply
-// everything again.
-func TakeBack(ctx context.Context, s *local.Server, now func() time.Time) error {
-	saved, err := s.Store.Profile().Load(ctx)
-	if err != nil || len(saved.Begun) == 0 {
-		return err
-	}
-	status, err := Converger(s, now, slog.New(slog.DiscardHandler), nil).Converge(ctx, converge.Document{}.Revision())
-	if err != nil {
-		return err
-	}
-	return Faults(status)
-}
-
 // Faults returns an error with a line for each item that is not applied, exit code 3; nil if all
 // are applied. An error of the whole profile comes first.
 func Faults(s converge.Status) error {
@@ -361,7 +222,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 			continue
 		}
 		var profile items
-		profile.add(converge.Make(KindManager, "address", managerSpec{Addresses: c.Identity.ManagerAddresses()}))
+		profile.add(converge.Make(KindManager, "address", ManagerSpec{Addresses: c.Identity.ManagerAddresses()}))
 		c.addFirewall(&profile, n.ID)
 		c.addMounts(&profile, n)
 
@@ -384,7 +245,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		}
 		c.addEndpoint(&profile, n.ID, n.Address)
 		if c.DNS != nil {
-			key := c.transferKey(n)
+			key := c.TransferKey(n)
 			if n.SharesKey {
 				key.Name = "" // the node knows no names of keys
 			}
@@ -490,8 +351,8 @@ func (c *Cluster) Manager() (converge.Document, error) {
 	}
 	c.addEndpoint(&profile, lb.ManagerID, c.Identity.Address)
 	if c.DNS != nil {
-		// Only the applier renders the zones. This is a digest of everything that Primary uses.
-		sum := sha256.Sum256(fmt.Appendf(nil, "%d %q %q %q %q", c.DNS.Revision, *c.zoneDefaults(c.DNS.Template), c.secondaries(), c.transferKey(nil), c.DNS.Fault+c.DNS.OutsideFault))
+		// Only the applier renders the zones. This is a digest of everything that dnsops.Primary uses.
+		sum := sha256.Sum256(fmt.Appendf(nil, "%d %q %q %q %q", c.DNS.Revision, *c.ZoneValues(c.DNS.Template), c.Secondaries(), c.TransferKey(nil), c.DNS.Fault+c.DNS.OutsideFault))
 		profile.add(converge.Make(dnsitem.Kind, "zones", hex.EncodeToString(sum[:6])))
 	}
 	c.addWeb(&profile)

@@ -1,13 +1,8 @@
 package desired_test
 
 import (
-	"context"
-	"errors"
-	"log/slog"
-	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/statebackup"
@@ -15,9 +10,6 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/state"
-	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
-	"iwx/lib/sys/testenv"
 )
 
 func must(t testing.TB, err error) {
@@ -27,95 +19,18 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// newNode returns a node below a root directory of its own.
-func newNode(t *testing.T) *local.Server {
-	t.Helper()
-	paths := host.At(t.TempDir())
-	must(t, os.MkdirAll(paths.Lib, 0o700))
-	store, err := state.Create(t.Context(), paths.State)
-	must(t, err)
-	t.Cleanup(func() { store.Close() })
-	id := &cluster.Identity{Role: cluster.RoleNode, ClusterName: "shop", NodeID: "n1", Name: "web1"}
-	must(t, store.SetIdentity(t.Context(), id))
-	return &local.Server{Paths: paths, Store: store, Identity: id}
-}
-
-// keepsCopies records that the node copies backups, and gives it one copy.
-func keepsCopies(t *testing.T, s *local.Server) {
-	t.Helper()
-	item, err := statebackup.Copy{Keep: 7}.Item()
-	must(t, err)
-	must(t, s.Store.Profile().Receive(t.Context(), converge.Document{Items: []converge.Item{item}}.Revision()))
-	must(t, s.Store.Profile().Begin(t.Context(), item))
-	must(t, os.Mkdir(s.Backups, 0o700))
-	must(t, os.WriteFile(filepath.Join(s.Backups, "iwx-shop-20261123T000000Z.backup"), nil, 0o600))
-}
-
-func begun(t *testing.T, s *local.Server) int {
-	t.Helper()
-	saved, err := s.Store.Profile().Load(t.Context())
-	must(t, err)
-	return len(saved.Begun)
-}
-
-func TestTakeBack(t *testing.T) {
-	s := newNode(t)
-	must(t, desired.TakeBack(t.Context(), s, time.Now)) // there is nothing to undo
-	keepsCopies(t, s)
-	must(t, desired.TakeBack(t.Context(), s, time.Now))
-	if _, err := os.Lstat(s.Backups); !errors.Is(err, os.ErrNotExist) || begun(t, s) > 0 {
-		t.Errorf("the copies are still there: %v, %d begun", err, begun(t, s))
-	}
-}
-
-// TestTakeBackFails: an item that cannot be undone is reported, and stays in the journal.
-func TestTakeBackFails(t *testing.T) {
-	s := newNode(t)
-	keepsCopies(t, s)
-	must(t, os.Rename(s.Backups, s.Backups+".old"))
-	must(t, os.WriteFile(s.Backups, nil, 0o600))
-	err := desired.TakeBack(t.Context(), s, time.Now)
-	want := "backup daily cannot be undone: " + s.Backups + ": not a directory"
-	if err == nil || err.Error() != want || fault.CodeOf(err) != fault.Unhealthy || begun(t, s) != 1 {
-		t.Errorf("got %v, %d begun", err, begun(t, s))
-	}
-	must(t, os.Remove(s.Backups))
-	must(t, desired.TakeBack(t.Context(), s, time.Now))
-}
-
-// TestTurns: the daemon and a tool do not converge a server at the same time.
-func TestTurns(t *testing.T) {
-	s := newNode(t)
-	daemon := desired.Converger(s, time.Now, slog.New(slog.DiscardHandler), nil)
-	tool := desired.Converger(s, time.Now, slog.New(slog.DiscardHandler), nil)
-	unlock, err := daemon.Lock(t.Context())
-	must(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
-	if _, err := tool.Converge(ctx, converge.Document{}.Revision()); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("beside another: %v", err)
-	}
-	done := make(chan error, 1)
-	go func() {
-		_, err := tool.Converge(t.Context(), converge.Document{}.Revision())
-		done <- err
-	}()
-	unlock()
-	select {
-	case err := <-done:
-		must(t, err)
-	case <-time.After(testenv.Wait()):
-		t.Error("its turn does not come")
-	}
-}
-
 // TestDesired: a node uses the document that it has received.
 func TestDesired(t *testing.T) {
-	s := newNode(t)
+	store, err := state.Create(t.Context(), filepath.Join(t.TempDir(), "state"))
+	must(t, err)
+	defer store.Close()
+	s := &local.Server{Store: store, Identity: &cluster.Identity{Role: cluster.RoleNode}}
 	if rev, err := desired.Desired(t.Context(), s); err != nil || rev.Version != "" {
 		t.Errorf("%+v, %v", rev, err)
 	}
-	keepsCopies(t, s)
+	item, err := statebackup.Copy{Keep: 7}.Item()
+	must(t, err)
+	must(t, store.Profile().Receive(t.Context(), converge.Document{Items: []converge.Item{item}}.Revision()))
 	rev, err := desired.Desired(t.Context(), s)
 	if err != nil || len(rev.Items) != 1 || rev.Version != rev.Document.Version() {
 		t.Errorf("%+v, %v", rev, err)

@@ -2,7 +2,6 @@ package desired
 
 import (
 	"cmp"
-	"context"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -12,55 +11,23 @@ import (
 	"iwx/lib/dns"
 	"iwx/lib/lb"
 	"iwx/lib/local"
-	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 )
 
-// templateFile returns the path of the administrator's template of zones.
-func templateFile(s *local.Server) string { return filepath.Join(s.Templates, "default.zone") }
+// ZoneTemplateFile returns the path of the administrator's template of zones.
+func ZoneTemplateFile(s *local.Server) string { return filepath.Join(s.Templates, "default.zone") }
 
-// zoneTemplate returns the administrator's template of zones, "" for none.
-func zoneTemplate(s *local.Server) (string, error) {
-	text, err := atomicfile.ReadText(templateFile(s))
+// ZoneTemplate returns the administrator's template of zones, "" for none.
+func ZoneTemplate(s *local.Server) (string, error) {
+	text, err := atomicfile.ReadText(ZoneTemplateFile(s))
 	return string(input.Text([]byte(text))), err
 }
 
-// ZoneDefaults returns the template of the zones, and the values for it that come from this
-// cluster.
-func (c *Cluster) ZoneDefaults(ctx context.Context, s *local.Server) (*dns.Defaults, error) {
-	template, err := zoneTemplate(s)
-	in := c.zoneDefaults(template)
-	if err == nil && c.Mail.Revision != "" {
-		err = c.AddSenders(ctx, s, in)
-	}
-	return in, err
-}
-
-// AddSenders sets the SPF mechanisms, which ZoneDefaults leaves out while the cluster has no mail domain.
-func (c *Cluster) AddSenders(ctx context.Context, s *local.Server, in *dns.Defaults) error {
-	sources := in.Managers.Present // The standby sends after a takeover. A broken Postfix must not hold up the zones.
-	if outgoing, err := mailserver.FindOutgoing(ctx, s.Root); err == nil {
-		sources = append(outgoing.Public(c.Config.Cluster), sources[1:]...)
-	}
-	in.Senders = nil
-	for i, addr := range sources {
-		if host.IsPublic(addr) && !slices.Contains(sources[:i], addr) {
-			in.Senders = append(in.Senders, dns.SPFTerm(addr))
-		}
-	}
-	relay, err := s.Store.SmartHost(ctx)
-	if relay != nil {
-		in.Relay = relay.SPFTerms()
-	}
-	return err
-}
-
-// zoneDefaults returns the template with the values for it: the cluster's servers, and the addresses of web
+// ZoneValues returns the template with the values for it: the cluster's servers, and the addresses of web
 // and mail.
-func (c *Cluster) zoneDefaults(template string) *dns.Defaults {
+func (c *Cluster) ZoneValues(template string) *dns.Defaults {
 	in := &dns.Defaults{
 		Template:    template,
 		Nameservers: c.Config.DNS.Names(), Hostmaster: c.Config.DNS.Hostmaster,

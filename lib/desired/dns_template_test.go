@@ -15,7 +15,7 @@ func TestZoneTemplateOfWindows(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(s.Templates, "default.zone"), []byte("\xef\xbb\xbf@ A 192.0.2.1\r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if text, err := zoneTemplate(s); err != nil || text != "@ A 192.0.2.1\n" {
+	if text, err := ZoneTemplate(s); err != nil || text != "@ A 192.0.2.1\n" {
 		t.Errorf("%q, %v", text, err)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"iwx/lib/dns/dnsitem"
 	"iwx/lib/lb"
 	"iwx/lib/local"
+	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/host"
@@ -111,7 +112,7 @@ func (n *nameserver) look() (spec, text string) {
 	must(n, err)
 	own, err := c.Manager()
 	must(n, err)
-	p, err := c.Primary(n.Context(), n.Server)
+	p, err := dnsops.Primary(n.Context(), n.Server, c)
 	if err != nil {
 		return specOf(own), err.Error()
 	}

@@ -1,23 +1,14 @@
 package desired
 
 import (
-	"context"
-	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"net/netip"
 	"slices"
-	"time"
 
 	"iwx/lib/cluster"
-	"iwx/lib/cluster/pki"
 	"iwx/lib/converge"
 	"iwx/lib/lb"
-	"iwx/lib/local"
-	"iwx/lib/mail"
 	"iwx/lib/mail/mailitem"
-	"iwx/lib/mail/mailserver"
-	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/host"
 )
 
@@ -94,26 +85,6 @@ func (c *Cluster) mailProxy(id string, addr netip.Addr) *mailitem.Proxy {
 	return p
 }
 
-// mailIdentity returns what a server's mail programs use of its keys.
-func mailIdentity(s *local.Server) (id mailserver.Identity, err error) {
-	keys := pki.Store{Dir: s.PKI}
-	encode := func(kind string, der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}) }
-	if s.IsManager() {
-		ca, err := keys.Root()
-		if err != nil {
-			return id, err
-		}
-		secret, err := keys.LogKey()
-		return mailserver.Identity{Certificate: encode("CERTIFICATE", ca.Raw), Issuer: ca.Subject.CommonName, Secret: secret}, err
-	}
-	own, err := keys.Certificate()
-	if err != nil {
-		return id, err
-	}
-	key, err := x509.MarshalPKCS8PrivateKey(own.PrivateKey)
-	return mailserver.Identity{Certificate: append(encode("PRIVATE KEY", key), encode("CERTIFICATE", own.Certificate[0])...)}, err
-}
-
 // senders returns the addresses from which the nodes send mail through the manager. It leaves out those of an
 // external balancer, which may run on a node: every client comes from them.
 func (c *Cluster) senders() (list []netip.Prefix) {
@@ -126,49 +97,9 @@ func (c *Cluster) senders() (list []netip.Prefix) {
 	return list
 }
 
-// mailApplier returns the applier of mailitem.Kind.
-func mailApplier(s *local.Server, now func() time.Time) *mailserver.Applier {
-	identity := func() (mailserver.Identity, error) { return mailIdentity(s) }
-	handingOver := func(ctx context.Context) bool {
-		successor, err := s.Store.Successor(ctx)
-		return s.IsManager() && (err != nil || successor != nil)
-	}
-	return &mailserver.Applier{Root: s.Root, Identity: identity, HandingOver: handingOver, Directory: func(ctx context.Context) (*mail.Directory, error) {
-		if s.IsManager() {
-			return s.Store.Mail(ctx)
-		}
-		client, err := s.ManagerClient(ctx, nil, now)
-		if err != nil {
-			return nil, err
-		}
-		defer client.Close()
-		return client.Mail(ctx)
-	}}
-}
-
-// ServeMail makes the manager's mail server use the present directory, and wakes the daemon for the nodes.
-func ServeMail(ctx context.Context, s *local.Server, now func() time.Time) error {
-	defer s.Poke()
-	lock, err := daemon.WaitLock(ctx, s.ProfileLock, lockWait, "applying this server's profile")
-	if err != nil {
-		return err
-	}
-	defer lock.Close()
-	c, err := Load(ctx, s)
-	if err != nil {
-		return err
-	}
+// ManagerMail returns the mail item of the manager's profile, or none if the cluster has no mail.
+func (c *Cluster) ManagerMail() ([]converge.Item, error) {
 	var profile items
-	if c.addMail(&profile, nil, nil); profile.err != nil {
-		return profile.err
-	}
-	for _, item := range profile.list { // one, or none
-		if err := s.Store.Profile().Begin(ctx, item); err != nil {
-			return err
-		}
-		if err := mailApplier(s, now).Apply(ctx, item); err != nil {
-			return err
-		}
-	}
-	return nil
+	c.addMail(&profile, nil, nil)
+	return profile.list, profile.err
 }

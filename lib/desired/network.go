@@ -124,16 +124,3 @@ func (c *Cluster) addFirewall(profile *items, id string) {
 	spec.Ports = append(spec.Ports, lb.ProxyPorts(c.Balancing.ProxiedServices(id))...)
 	profile.add(converge.Make(firewall.Kind, "internal ports", spec))
 }
-
-// firewallApplier leaves the rules in place on a manager that was replaced, because its MariaDB keeps running.
-type firewallApplier struct {
-	firewall.Applier
-	server *local.Server
-}
-
-func (a firewallApplier) Remove(ctx context.Context, item converge.Item) error {
-	if successor, err := a.server.Store.Successor(ctx); err != nil || successor != nil && item.Name != firewall.BansItem {
-		return err
-	}
-	return a.Applier.Remove(ctx, item)
-}

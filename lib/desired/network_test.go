@@ -23,7 +23,7 @@ func TestPublic(t *testing.T) {
 		c := Cluster{Identity: &cluster.Identity{Address: netip.MustParseAddr(tt.own)}, Outward: lists.Map(strings.Fields(tt.outward), netip.MustParseAddr)}
 		c.Source6 = c.Outward[len(c.Outward)-1]
 		c.Config.Cluster.PublicAddresses = tt.setting
-		if got := lists.Join(c.zoneDefaults("").Web, " ", netip.Addr.String); got != tt.want {
+		if got := lists.Join(c.ZoneValues("").Web, " ", netip.Addr.String); got != tt.want {
 			t.Errorf("%+v: got %s", tt, got)
 		}
 	}

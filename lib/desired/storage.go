@@ -61,7 +61,7 @@ func (c *Cluster) addMounts(profile *items, n *cluster.Registration) {
 	}
 	for _, m := range mounts {
 		if n != nil && m.ManagerKey != "" {
-			m.Ceph.Secret = "" // iwx-api can read profiles; see fetchCephKey.
+			m.Ceph.Secret = "" // iwx-api can read profiles; the standby fetches the key itself.
 		}
 		profile.add(m.Item())
 	}

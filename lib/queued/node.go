@@ -26,6 +26,8 @@ import (
 	"iwx/lib/ops/mail/mailnode"
 	"iwx/lib/ops/node/maintenance"
 	"iwx/lib/ops/setup"
+	"iwx/lib/ops/sites/drift"
+	"iwx/lib/ops/sites/reload"
 	"iwx/lib/ops/sites/upkeep"
 	"iwx/lib/ops/takeover/mirror"
 	"iwx/lib/ops/takeover/sentry"
@@ -50,7 +52,7 @@ type nodeDaemon struct {
 	reporter  *replay.Reporter
 	facts     *replay.FactWatcher
 	pulse     *pulse.Watcher
-	sites     *desired.SiteWatcher
+	sites     *drift.Watcher
 	departure *setup.Departure
 	pathTests *pathtest.Responder // for a manager of version 0.1
 	logs      *logs.Responder     // likewise
@@ -110,7 +112,7 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 	n.reporter = &replay.Reporter{
 		Manager: n.client, Replayer: n.replayer, Profile: d.keeper, Mounts: n.mounts, Facts: n.facts, Instance: instance, Log: d.log,
 	}
-	n.sites = (&desired.SiteWatcher{Server: s, Log: log, Replayer: n.replayer, Mounts: n.mounts.Health}).Init()
+	n.sites = (&drift.Watcher{Server: s, Log: log, Replayer: n.replayer, Mounts: n.mounts.Health}).Init()
 	n.pathTests = &pathtest.Responder{Participant: pathtest.Participant{Sandboxed: s.Sandboxed(), Log: log}, Changed: changed, Wake: wait.NewSignal()}
 	n.logs = &logs.Responder{Server: s, Log: log, Changed: changed, Wake: wait.NewSignal()}
 	n.traffic = &logs.TrafficCounter{Server: s, To: func() uint64 { return n.replayer.Status().Epoch }, Send: func(ctx context.Context, req *cluster.TrafficRequest) error {
@@ -295,7 +297,7 @@ func (n *nodeDaemon) once(c context.Context) error {
 	if err := <-replayed; err != nil {
 		return err
 	}
-	if err := n.reloader.Limiter().Finish(ctx, desired.AfterInterval); err != nil {
+	if err := n.reloader.Limiter().Finish(ctx, reload.AfterInterval); err != nil {
 		return err
 	}
 	n.sites.Once(ctx)

@@ -15,7 +15,9 @@ import (
 	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
 	"iwx/lib/local"
+	"iwx/lib/ops/appliers"
 	"iwx/lib/ops/sites/purge"
+	"iwx/lib/ops/sites/reload"
 	"iwx/lib/ops/sites/upkeep"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/sys/command"
@@ -88,7 +90,7 @@ type daemonBase struct {
 	certificate *local.CertificateKeeper
 	keeper      *converge.Keeper
 	mounts      *storage.Watcher
-	reloader    *desired.Reloader
+	reloader    *reload.Reloader
 	purges      *purge.Relay
 	selfTest    *upkeep.SelfTester
 }
@@ -130,13 +132,13 @@ func begin(c *cli.Context, s *local.Server) (*daemonBase, error) {
 		d.end()
 		return nil, err
 	}
-	turns := &desired.Turns{NodeID: s.Identity.NodeID, Now: c.Now}
-	if d.keeper, err = converge.NewKeeper(c, desired.Converger(s, c.Now, d.log, turns.Take)); err != nil {
+	turns := &reload.Turns{NodeID: s.Identity.NodeID, Now: c.Now}
+	if d.keeper, err = converge.NewKeeper(c, appliers.Converger(s, c.Now, d.log, turns.Take)); err != nil {
 		d.end()
 		return nil, err
 	}
 	d.mounts = desired.NewWatcher(s.Store, c.Now, d.log)
-	d.reloader = &desired.Reloader{Server: s, Log: d.log, Keeper: d.keeper, Turns: turns}
+	d.reloader = &reload.Reloader{Server: s, Log: d.log, Keeper: d.keeper, Turns: turns}
 	d.purges = &purge.Relay{Server: s, Log: d.log}
 	d.selfTest = &upkeep.SelfTester{Server: s, Log: d.log, Keeper: d.keeper, Mounts: d.mounts.Health}
 	return d, nil

@@ -53,12 +53,14 @@ func layers() [][]string {
 		{"lib/database", "lib/snapshot"},
 		// the desired and the observed state
 		{"lib/desired", "lib/nodestatus", "lib/nodestatus/await", "lib/nodestatus/logs"},
+		// what sites, mail and DNS add to a server, and applying its profile
+		{"lib/ops/sites/reload", "lib/ops/sites/drift", "lib/ops/sites/sitehost", "lib/ops/mail", "lib/ops/dns", "lib/ops/appliers"},
 		// the balancer's daemon, and its clients
 		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer"},
 		// commands and files for the nodes
 		{"lib/ops/node/adhoc", "lib/ops/queue/entries", "lib/ops/queue/pushes"},
 		// setting up and inspecting a server, and making it the manager
-		{"lib/ops/setup/feature", "lib/ops/balancer/engines", "lib/ops/node/sshinstall", "lib/ops/node/maintenance", "lib/ops/setup", "lib/ops/dns", "lib/ops/sites/disk", "lib/ops/status", "lib/ops/takeover"},
+		{"lib/ops/setup/feature", "lib/ops/balancer/engines", "lib/ops/node/sshinstall", "lib/ops/node/maintenance", "lib/ops/setup", "lib/ops/sites/disk", "lib/ops/status", "lib/ops/takeover"},
 		// the daemon's part in takeovers
 		{"lib/ops/takeover/handover", "lib/ops/takeover/mirror", "lib/ops/takeover/sentry"},
 		// keeping sites running

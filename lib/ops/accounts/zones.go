@@ -9,7 +9,6 @@ import (
 
 	"iwx/lib/archive"
 	"iwx/lib/archive/reconcile"
-	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/local"
 	"iwx/lib/mail"
@@ -63,12 +62,12 @@ func (x *Executor) addZones(a *plan.Account) error {
 		zone.Imported = zone.Imported || !slices.Contains(names, zone.Name)
 		stored, changed[zone.Name] = append(stored, zone), true
 	}
-	list, err := desired.ZonesOf(x.ctx, x.Server, lists.Unique(names), stored)
+	list, err := dnsops.ZonesOf(x.ctx, x.Server, lists.Unique(names), stored)
 	if err != nil {
 		return err
 	}
 	if len(mailDomains) > 0 {
-		if err := around.Cluster.AddSenders(x.ctx, x.Server, around.Defaults); err != nil {
+		if err := dnsops.AddSenders(x.ctx, x.Server, around.Cluster, around.Defaults); err != nil {
 			return err
 		}
 	}
@@ -76,7 +75,7 @@ func (x *Executor) addZones(a *plan.Account) error {
 	for _, d := range mailDomains {
 		if zone := index.Of(d.Name); zone == nil {
 			needsRecords(a, d)
-		} else if adaptToMail(a, around.Defaults, zone, desired.MailDomain(d)) {
+		} else if adaptToMail(a, around.Defaults, zone, dnsops.MailDomain(d)) {
 			changed[zone.Name] = true
 		}
 	}
@@ -129,7 +128,7 @@ func EachMailSet(ctx context.Context, server *local.Server, a *archive.Account, 
 	index := dns.IndexOf(a.Zones)
 	for _, d := range a.MailDomains {
 		if zone := index.Of(d.Name); zone != nil && d.Key != "" {
-			for _, set := range zone.MailRecords(around.Defaults, desired.MailDomain(mail.HostedDomain(d))) {
+			for _, set := range zone.MailRecords(around.Defaults, dnsops.MailDomain(mail.HostedDomain(d))) {
 				use(zone, set)
 			}
 		}

@@ -45,7 +45,7 @@ func NodePulse(s *local.Server, keeper *converge.Keeper, manager *api.Client, in
 			version, watch = saved.Desired.Version, watched
 			return watch, nil
 		},
-		Broken:  func() map[string]string { return desired.WhyBroken(s.Root) },
+		Broken:  func() map[string]string { return whyBroken(s.Root) },
 		Drained: endpoint.Files(s.Health).Drained,
 		Busy:    unit.On(s.Root, nil).BusySites,
 		Report: func(ctx context.Context, p health.Pulse) error {
@@ -122,7 +122,7 @@ func (r *Readiness) save() (readiness endpoint.Readiness, err error) {
 	eligibility := desired.Eligible(r.Keeper.Desired(), &status, r.Mounts(), baseline)
 	readiness = former.Next(eligibility.Unready, eligibility.Unfit)
 	readiness.Broken = map[string]string{}
-	maps.Copy(readiness.Broken, desired.WhyBroken(r.Server.Root))
+	maps.Copy(readiness.Broken, whyBroken(r.Server.Root))
 	maps.Copy(readiness.Broken, pulse.SavedVerdict(r.Server.Paths)) // The manager has compared this server with the others.
 	return readiness, files.WriteReadiness(readiness)
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/desired"
 	"iwx/lib/lb"
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/health"
@@ -91,7 +90,7 @@ func (b *balancer) ownPulse(ctx context.Context) error {
 			ports, vips := b.wanted.Load().setup.Watched(lb.ManagerID)
 			return pulse.Watch{Ports: ports, VIPs: vips}, nil
 		},
-		Broken:   func() map[string]string { return desired.WhyBroken(b.Root) },
+		Broken:   func() map[string]string { return whyBroken(b.Root) },
 		Drained:  endpoint.Files(b.Health).Drained,
 		Busy:     unit.On(b.Root, nil).BusySites,
 		SelfTest: func() *health.SelfTest { return pulse.SavedSelfTest(b.Paths) },

@@ -10,11 +10,11 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/prereq"
-	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/dns/bind"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites/drift"
 	"iwx/lib/site"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/lists"
@@ -94,7 +94,7 @@ func Save(c context.Context, z *Zones, zone *dns.Zone, former func(serial uint32
 	}
 	var onlyZone *bind.Zone
 	if zone == z.Find(zone.Name) { // only its records have changed
-		onlyZone = new(desired.BINDZone(zone, text))
+		onlyZone = new(BINDZone(zone, text))
 	}
 	err = Commit(c, z, zone.Name, onlyZone, func(ctx context.Context) error { return z.Store.PutZone(ctx, zone) })
 	z.WarnAll(warnings)
@@ -109,7 +109,7 @@ func serversWithoutDNS(ctx context.Context, server *local.Server) (warnings []st
 			warnings = append(warnings, fmt.Sprintf("%s: %s; on that server: %s", name, l.Detail, l.Remedy))
 		}
 	}
-	here, err := desired.MissingPrerequisites(ctx, server)
+	here, err := drift.MissingPrerequisites(ctx, server)
 	if err != nil {
 		return nil, err
 	}
@@ -148,16 +148,16 @@ func Commit(c context.Context, z *Zones, name string, onlyZone *bind.Zone, write
 		return err
 	}
 	unchanged := z.List
-	if named, err := desired.NameServer(z.Server, z.Now); err == nil && onlyZone != nil && z.Cluster.DNS != nil {
+	if named, err := NameServer(z.Server, z.Now); err == nil && onlyZone != nil && z.Cluster.DNS != nil {
 		if named.ServeZone(c, *onlyZone) {
 			z.Poke()
 			return nil
 		}
 		// The list has only the zones around this one, and ServeZones would render the rest.
-		unchanged, _ = z.Cluster.Zones(c, z.Server) // ServeZones fails likewise
+		unchanged, _ = allZones(c, z.Server) // ServeZones fails likewise
 	}
 	others := slices.DeleteFunc(slices.Clone(unchanged), func(o dns.Zone) bool { return o.Name == name })
-	refused, err := desired.ServeZones(c, z.Server, z.Now, others...)
+	refused, err := ServeZones(c, z.Server, z.Now, others...)
 	if why := refused[name]; err == nil && why != "" {
 		err = bind.Refused{name: why}.Err()
 	}

@@ -1,5 +1,6 @@
 // Package dns implements iwx-dns: it changes and signs the zones that the manager serves, both those of the sites and
-// those that the administrator has added. It is imported as dnsops, because lib/dns has the zones' types.
+// those that the administrator has added. It also has the appliers and the conditions of DNS, which ops/appliers and
+// ops/status collect. It is imported as dnsops, because lib/dns has the zones' types.
 package dns
 
 import (
@@ -33,7 +34,7 @@ func Read(ctx context.Context, server *local.Server) (*Zones, error) {
 	if err != nil {
 		return nil, err
 	}
-	z.List, err = z.Cluster.Zones(ctx, server)
+	z.List, err = allZones(ctx, server)
 	return z, err
 }
 
@@ -48,7 +49,7 @@ func ReadAround(ctx context.Context, server *local.Server, domains ...string) (*
 	if err != nil {
 		return nil, err
 	}
-	z.List, err = desired.ZonesOf(ctx, server, names, edited)
+	z.List, err = ZonesOf(ctx, server, names, edited)
 	return z, err
 }
 
@@ -58,7 +59,7 @@ func withoutList(ctx context.Context, server *local.Server) (z *Zones, err error
 	if z.Cluster, err = desired.Load(ctx, server); err != nil {
 		return nil, err
 	}
-	z.Defaults, err = z.Cluster.ZoneDefaults(ctx, server)
+	z.Defaults, err = ZoneDefaults(ctx, server, z.Cluster)
 	return z, err
 }
 
@@ -194,13 +195,13 @@ func CheckNames(ctx context.Context, server *local.Server, names, former []strin
 	if err != nil {
 		return false, nil, err
 	}
-	if z.List, err = desired.ZonesOf(ctx, server, present, edited); err != nil {
+	if z.List, err = ZonesOf(ctx, server, present, edited); err != nil {
 		return false, nil, err
 	}
 	// Compute the zones after the change, and check that those with the new names can be rendered.
 	changed := lists.Set(former)
 	others := slices.DeleteFunc(present, func(name string) bool { return changed[name] })
-	list, err := desired.ZonesOf(ctx, server, slices.Concat(names, others), edited)
+	list, err := ZonesOf(ctx, server, slices.Concat(names, others), edited)
 	if err != nil {
 		return false, nil, err
 	}

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/local"
 	"iwx/lib/mail"
@@ -84,7 +83,7 @@ func (m *MailChange) Finish(ctx context.Context) error {
 	}
 	text, err := dns.Render(zone, z.Defaults)
 	if err == nil && reflect.DeepEqual(own, zone.Sets) {
-		err = Commit(ctx, z, zone.Name, new(desired.BINDZone(zone, text)), func(context.Context) error { return nil })
+		err = Commit(ctx, z, zone.Name, new(BINDZone(zone, text)), func(context.Context) error { return nil })
 	} else if err == nil {
 		err = Save(ctx, z, zone, nil)
 	}
@@ -161,7 +160,7 @@ func UpdateSPF(ctx context.Context, server *local.Server, former *mail.SmartHost
 			updated = append(updated, domain)
 		}
 	}
-	_, err = desired.ServeZones(ctx, server, server.Now)
+	_, err = ServeZones(ctx, server, server.Now)
 	server.Poke()
 	return updated, elsewhere, strings.TrimRight(" "+strings.Join(z.Defaults.SPFTerms(), " "), " "), err
 }

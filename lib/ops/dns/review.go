@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"iwx/lib/condition"
-	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/local"
 	"iwx/lib/sys/human"
@@ -63,7 +62,7 @@ func Conditions(found []dns.Finding) (list []condition.Condition) {
 
 // Secondaries returns a warning for each name server in dns.secondaries that does not have the present zones.
 func Secondaries(ctx context.Context, server *local.Server) (list []condition.Condition) {
-	named, err := desired.NameServer(server, server.Now)
+	named, err := NameServer(server, server.Now)
 	if err != nil || server.Config.DNS.Provider == "none" {
 		return nil
 	}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
-	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/dns/lookup"
 	"iwx/lib/local"
@@ -90,7 +89,7 @@ func setSigned(ctx context.Context, server *local.Server, names []string, active
 		}
 	}
 	defer server.Poke()
-	refused, err := desired.ServeZones(ctx, server, server.Now, z.List...)
+	refused, err := ServeZones(ctx, server, server.Now, z.List...)
 	maps.DeleteFunc(refused, func(zone, _ string) bool {
 		return !slices.ContainsFunc(list, func(k state.ZoneKey) bool { return k.Zone == zone })
 	})
@@ -121,7 +120,7 @@ func backUp(ctx context.Context, server *local.Server, keys []state.ZoneKey) err
 // awaitSigned waits until the standby has the keys, and all servers of the cluster answer with their signatures.
 func awaitSigned(c context.Context, server *local.Server, keys []state.ZoneKey) error {
 	defer server.AnnounceIfSlow("wait until all name servers have the signatures")()
-	named, err := desired.NameServer(server, server.Now)
+	named, err := NameServer(server, server.Now)
 	if err != nil {
 		return err
 	}

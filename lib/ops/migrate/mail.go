@@ -13,9 +13,9 @@ import (
 	"syscall"
 
 	"iwx/lib/archive"
-	"iwx/lib/desired"
 	"iwx/lib/mail/maildir"
 	"iwx/lib/mail/mailserver"
+	mailops "iwx/lib/ops/mail"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
@@ -225,5 +225,5 @@ func (m *Importer) Finish() error {
 		return nil
 	}
 	m.unserved = false
-	return desired.ServeMail(m.ctx, m.server, m.server.Now)
+	return mailops.Serve(m.ctx, m.server, m.server.Now)
 }

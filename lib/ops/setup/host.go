@@ -18,9 +18,9 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/converge"
-	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/local/teardown"
+	"iwx/lib/ops/appliers"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
@@ -223,5 +223,5 @@ func (here *Host) UndoAll() (kept []string, err error) {
 
 // Converger returns a converger for this server that logs nothing.
 func (here *Host) Converger() *converge.Converger {
-	return desired.Converger(here.Server, here.Now, slog.New(slog.DiscardHandler), nil)
+	return appliers.Converger(here.Server, here.Now, slog.New(slog.DiscardHandler), nil)
 }

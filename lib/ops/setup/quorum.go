@@ -14,6 +14,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/desired"
 	"iwx/lib/lb/vip"
+	"iwx/lib/ops/appliers"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -52,7 +53,7 @@ func (here *Host) MoveQuorumIP(m Move) error {
 		here.Notef("this node already connects to the manager at %s", to)
 		return nil
 	}
-	if err := desired.CheckManager(here.Ctx, here.Server, to, here.Now); err != nil {
+	if err := appliers.CheckManager(here.Ctx, here.Server, to, here.Now); err != nil {
 		return err
 	}
 	if err := here.Store.SetManager(here.Ctx, to); err != nil {

@@ -9,10 +9,10 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
 	"iwx/lib/database"
-	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/local/teardown"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/appliers"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
@@ -122,7 +122,7 @@ func (here *Host) reset(notify bool) error {
 		if held, err = mailserver.Hold(here.Ctx, here.Root); err != nil {
 			return err
 		}
-		if err := desired.TakeBack(here.Ctx, here.Server, here.Now); err != nil {
+		if err := appliers.TakeBack(here.Ctx, here.Server, here.Now); err != nil {
 			return fault.Hint(err, "nothing else has been undone yet; fix the cause and run it again: iwx-cluster-setup reset")
 		}
 	}

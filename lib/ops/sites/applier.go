@@ -11,8 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/desired"
+	"iwx/lib/cluster"
 	"iwx/lib/local"
+	"iwx/lib/ops/sites/drift"
+	"iwx/lib/ops/sites/reload"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/site/crontab"
@@ -32,7 +34,7 @@ import (
 type applier struct {
 	accounts     account.Accounts
 	web          *vhost.Server                                            // nil where nothing serves sites
-	reloads      desired.ReloadLimiter                                    // of it
+	reloads      reload.Limiter                                           // of it
 	request      uint64                                                   // the last one for a reload; 0 before the first
 	urgent       bool                                                     // reloads do not wait for the interval
 	certificates string                                                   // their directory
@@ -53,7 +55,7 @@ func newApplier(server *local.Server, web string, lock *os.File) (a *applier, er
 	a = &applier{
 		accounts:     account.Accounts{Root: server.Root, Lock: lock, UIDs: site.UIDs{First: first, Last: last}},
 		certificates: server.Certificates, store: server.Store, warnf: server.Warnf,
-		reloads: desired.ReloadLimiter{Server: server, Now: server.Now},
+		reloads: reload.Limiter{Server: server, Now: server.Now},
 	}
 	if web == "" {
 		return a, nil
@@ -120,7 +122,7 @@ func (a *applier) apply(ctx context.Context, specs []site.Spec, leftovers ...str
 
 	// Services, mounts and users can go once the web server no longer uses them.
 	if anyDeleted || oldServices {
-		if err := a.reload(ctx, desired.UntilLoaded); err != nil {
+		if err := a.reload(ctx, reload.UntilLoaded); err != nil {
 			return err
 		}
 	}
@@ -175,11 +177,11 @@ func (a *applier) serve(ctx context.Context, specs, sites []site.Spec, leftovers
 	changes := append(a.changes(specs, leftovers), log, names, refusals)
 
 	// Skip the reload if nothing changes for the web server, as with a new SSH key.
-	last, err := a.store.Reload(ctx, desired.KindWeb, a.web.Name)
+	last, err := a.store.Reload(ctx, cluster.KindWeb, a.web.Name)
 	if err != nil || !last.Pending() && !a.newCertificate && len(a.web.Missing(changes)) == 0 && a.web.AddressesDiffer() == "" {
 		return err
 	}
-	a.request, err = a.reloads.Change(ctx, desired.KindWeb, a.web.Name, urgent, func() error { return a.web.Put(ctx, changes) })
+	a.request, err = a.reloads.Change(ctx, cluster.KindWeb, a.web.Name, urgent, func() error { return a.web.Put(ctx, changes) })
 	return err
 }
 
@@ -284,7 +286,7 @@ func (a *applier) reload(ctx context.Context, patient bool) error {
 	if a.web == nil {
 		return nil
 	}
-	return a.reloads.Wait(ctx, desired.KindWeb, a.web.Name, a.request, patient)
+	return a.reloads.Wait(ctx, cluster.KindWeb, a.web.Name, a.request, patient)
 }
 
 // leftovers returns the domains for which iwx has written a virtual host or a unit here, and for which
@@ -319,8 +321,8 @@ func (a *applier) writeCertificate(ctx context.Context, spec *site.Spec) (has bo
 	if spec.Certificate == "" || spec.Deleted {
 		return true, nil
 	}
-	path := desired.CertificatePath(a.certificates, spec.Certificate)
-	if desired.CertificateDifference(path, spec.Certificate) == "" {
+	path := drift.CertificatePath(a.certificates, spec.Certificate)
+	if drift.CertificateDifference(path, spec.Certificate) == "" {
 		return true, nil
 	}
 	pem, err := a.fetch(ctx, spec.Certificate)
@@ -345,7 +347,7 @@ func (a *applier) checkCertificate(spec *site.Spec) error {
 	if spec.Certificate == "" || spec.Deleted || a.web == nil {
 		return nil
 	}
-	if why := desired.CertificateRefused(desired.CertificatePath(a.certificates, spec.Certificate)); why != "" {
+	if why := drift.CertificateRefused(drift.CertificatePath(a.certificates, spec.Certificate)); why != "" {
 		return fault.Hint(fault.New(fault.Failed, "site %s: %s", spec.Domain, why),
 			"on the manager, run iwx-site edit %s with --tls-cert FILE --tls-key FILE, or with --tls none", spec.Domain)
 	}

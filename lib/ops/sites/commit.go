@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"slices"
 
-	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
 	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/sites/needs"
+	"iwx/lib/ops/sites/reload"
 	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/site/pagecache"
@@ -298,5 +298,5 @@ func (e *Editor) applyHere(ctx context.Context, ch *Change, intent *site.Intent)
 		return err
 	}
 	e.applier.request = applier.request
-	return applier.reload(ctx, desired.OnlyIfDue)
+	return applier.reload(ctx, reload.OnlyIfDue)
 }

@@ -24,6 +24,7 @@ import (
 	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
 	"iwx/lib/local"
+	"iwx/lib/ops/sites/reload"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/queue"
 	"iwx/lib/site"
@@ -127,7 +128,7 @@ func (e *Editor) applierFor(intent *site.Intent) applier {
 
 // AwaitReload blocks until the web server has loaded what Commit has applied, or ctx is done.
 func (e *Editor) AwaitReload(ctx context.Context) error {
-	return e.applier.reload(ctx, desired.UntilLoaded)
+	return e.applier.reload(ctx, reload.UntilLoaded)
 }
 
 // warnIfStopped warns if the web server should be running and is not. A reload succeeds in that case.
@@ -271,7 +272,7 @@ func (e *Editor) resolveIntent(ctx context.Context, intent *site.Intent) error {
 			return err
 		}
 	}
-	if err := applier.reload(ctx, desired.OnlyIfDue); err != nil {
+	if err := applier.reload(ctx, reload.OnlyIfDue); err != nil {
 		return err
 	}
 	if err := e.Store.DeleteSiteIntent(ctx); err != nil {

@@ -6,10 +6,10 @@ import (
 	"os"
 	"path/filepath"
 
-	"iwx/lib/desired"
 	"iwx/lib/inventory"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
+	mailops "iwx/lib/ops/mail"
 	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/state"
@@ -53,7 +53,7 @@ func MailDomains(holdings []state.Holding) (domains []string) {
 
 // ApplyMail makes the manager's mail server follow the state, and ends the sessions in the closed domains.
 func ApplyMail(ctx context.Context, server *local.Server, closed []string) error {
-	err := desired.ServeMail(ctx, server, server.Now)
+	err := mailops.Serve(ctx, server, server.Now)
 	for _, domain := range closed {
 		if err == nil {
 			err = mailserver.Kick(ctx, server.Root, "*@"+domain)

@@ -9,8 +9,9 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"time"
 
-	"iwx/lib/desired"
+	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/site"
@@ -66,7 +67,7 @@ func (a *orderRun) run(c context.Context, order *site.Order, lock *os.File) (err
 	}
 	a.applier.accounts.UIDs = cmp.Or(order.UIDs, a.applier.accounts.UIDs) // the manager's settings count
 	a.applier.fetch = func(ctx context.Context, digest string) ([]byte, error) {
-		return desired.FetchCertificate(ctx, a.Server, a.Now, digest)
+		return fetchCertificate(ctx, a.Server, a.Now, digest)
 	}
 	if a.later, err = a.lookAhead(c, order); err != nil {
 		return err
@@ -107,7 +108,7 @@ func (a *orderRun) reload(ctx context.Context, order *site.Order) error {
 		if a.later.awaited {
 			return nil
 		}
-		last, err := a.Store.Reload(ctx, desired.KindWeb, order.WebServer)
+		last, err := a.Store.Reload(ctx, cluster.KindWeb, order.WebServer)
 		if err != nil {
 			return err
 		}
@@ -223,4 +224,15 @@ func (a *orderRun) lookAhead(ctx context.Context, order *site.Order) (later late
 		return !single || needsAwaited() || !later.all && !later.domains[order.Specs[0].Domain]
 	})
 	return later, err
+}
+
+// fetchCertificate fetches a site's certificate and its key from the manager; nil if no site has it
+// any more.
+func fetchCertificate(ctx context.Context, s *local.Server, now func() time.Time, digest string) ([]byte, error) {
+	client, err := s.ManagerClient(ctx, nil, now)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	return client.Certificate(ctx, digest)
 }

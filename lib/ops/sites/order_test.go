@@ -7,8 +7,8 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/replay"
-	"iwx/lib/desired"
 	"iwx/lib/local"
+	"iwx/lib/ops/sites/reload"
 	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/site/vhost"
@@ -95,10 +95,10 @@ func TestSharedReload(t *testing.T) {
 		"queued after it joined": {1, []*site.Order{a, c}, true, true},
 	} {
 		app := atFirst(t, tt.start, tt.orders...)
-		app.applier = &applier{web: &vhost.Server{Name: "apache2"}, reloads: desired.ReloadLimiter{Server: app.Server}}
-		request, err := app.Store.RequestReload(t.Context(), desired.KindWeb, "apache2", false)
+		app.applier = &applier{web: &vhost.Server{Name: "apache2"}, reloads: reload.Limiter{Server: app.Server}}
+		request, err := app.Store.RequestReload(t.Context(), cluster.KindWeb, "apache2", false)
 		if err == nil {
-			err = app.Store.SaveReload(t.Context(), &state.Reload{Kind: desired.KindWeb, Name: "apache2", Tried: request, Error: "failed"})
+			err = app.Store.SaveReload(t.Context(), &state.Reload{Kind: cluster.KindWeb, Name: "apache2", Tried: request, Error: "failed"})
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"iwx/lib/desired"
+	"iwx/lib/ops/sites/reload"
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -75,7 +75,7 @@ func (e *Editor) Repair(ctx context.Context, homes bool) error {
 	if err := e.applier.apply(ctx, specs, leftovers...); err != nil {
 		return err
 	}
-	if err := e.applier.reload(ctx, desired.UntilLoaded); err != nil {
+	if err := e.applier.reload(ctx, reload.UntilLoaded); err != nil {
 		return err
 	}
 	if homes { // A restore first repairs without them.

@@ -18,6 +18,7 @@ import (
 	"iwx/lib/mail/maildir"
 	"iwx/lib/mail/mailitem"
 	"iwx/lib/mail/mailserver"
+	mailops "iwx/lib/ops/mail"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -140,7 +141,7 @@ func (p *promotion) startMail() error {
 		<-addresses.Done()
 		defer mailserver.Retry(ctx, p.Root) // what came before Dovecot had started
 		defer started()
-		return desired.ServeMail(ctx, p.Server, p.Now)
+		return mailops.Serve(ctx, p.Server, p.Now)
 	})}
 	return nil
 }

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"iwx/lib/cli"
-	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/dns/bind"
 	"iwx/lib/local"
@@ -184,11 +183,11 @@ func changeCatalog(c *cli.Context, server *local.Server, name string, change fun
 		}
 		return fault.Hint(fault.New(fault.Failed, "iwx does not serve DNS here yet"), "%s", hint)
 	}
-	named, err := desired.NameServer(server, c.Now)
+	named, err := dnsops.NameServer(server, c.Now)
 	if err != nil {
 		return err
 	}
-	want, err := z.Cluster.Primary(c, server)
+	want, err := dnsops.Primary(c, server, z.Cluster)
 	if err != nil {
 		return err
 	}
@@ -199,6 +198,6 @@ func changeCatalog(c *cli.Context, server *local.Server, name string, change fun
 		return err
 	}
 	defer server.Poke()
-	_, err = desired.ServeZones(c, server, c.Now)
+	_, err = dnsops.ServeZones(c, server, c.Now)
 	return err
 }

@@ -8,11 +8,11 @@ import (
 	"slices"
 
 	"iwx/lib/cli"
-	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
 	dnsops "iwx/lib/ops/dns"
+	mailops "iwx/lib/ops/mail"
 	"iwx/lib/ops/mail/mailcheck"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
@@ -80,7 +80,7 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err := add(c, domain, key); err != nil {
 		return err
 	}
-	if err := desired.ServeMail(c, m.Server, c.Now); err != nil {
+	if err := mailops.Serve(c, m.Server, c.Now); err != nil {
 		if !known {
 			err = errors.Join(err, m.Store.DeleteMailDomain(c, domain))
 		}

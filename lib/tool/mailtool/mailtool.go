@@ -3,13 +3,14 @@
 package mailtool
 
 import (
+	"slices"
+
 	"iwx/lib/cli"
-	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/mail"
+	mailops "iwx/lib/ops/mail"
 	"iwx/lib/sys/fault"
 	"iwx/lib/tool/view"
-	"slices"
 )
 
 // Tool returns iwx-mail.
@@ -135,7 +136,7 @@ func (m *mailboxes) changeAddress(c *cli.Context, name string, change func(*mail
 
 // serve has the mail servers use what is saved.
 func (m *mailboxes) serve(c *cli.Context) error {
-	if err := desired.ServeMail(c, m.Server, c.Now); err != nil {
+	if err := mailops.Serve(c, m.Server, c.Now); err != nil {
 		return fault.Errorf("the change was saved, but has not been applied to the manager's mail server yet: %w", err)
 	}
 	m.WarnIfDown("the nodes get the change when it runs")

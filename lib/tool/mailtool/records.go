@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"iwx/lib/cli"
-	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/mail"
 	dnsops "iwx/lib/ops/dns"
@@ -47,10 +46,10 @@ func (m *mailboxes) publishRecords(c *cli.Context, change *dnsops.MailChange, d 
 	if change.Zone != nil {
 		return change.Finish(c)
 	}
-	if err := change.Cluster.AddSenders(c, m.Server, change.Defaults); err != nil { // This may be the first domain.
+	if err := dnsops.AddSenders(c, m.Server, change.Cluster, change.Defaults); err != nil { // This may be the first domain.
 		return err
 	}
-	sets := (&dns.Zone{Name: d.Name}).MailRecords(change.Defaults, desired.MailDomain(d))
+	sets := (&dns.Zone{Name: d.Name}).MailRecords(change.Defaults, dnsops.MailDomain(d))
 	if mx != nil {
 		sets = append(slices.DeleteFunc(sets, func(s dns.Set) bool { return s.Type == "MX" }), dns.Set{Name: dns.Apex, Type: "MX", Data: mx})
 	}

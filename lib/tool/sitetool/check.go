@@ -6,9 +6,9 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/condition"
-	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/drift"
 	"iwx/lib/ops/sites/sitecheck"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
@@ -88,7 +88,7 @@ func (v *checkVerb) askNode(c *cli.Context, server *local.Server) (domain string
 		return "", nil, fault.Hint(fault.New(fault.Usage, "this server is node %s of cluster %s and has no information about %q", identity.Name, identity.ClusterName, v.Node[other]),
 			"run this on the manager, at %s", identity.Manager.Addr())
 	}
-	inspector := &desired.Inspector{Server: server, Now: c.Now, Wait: v.Within}
+	inspector := &drift.Inspector{Server: server, Now: c.Now, Wait: v.Within}
 	return domain, []sitecheck.Answer{{Server: identity.Name, Report: inspector.Inspect(c)}}, nil
 }
 

@@ -9,10 +9,10 @@ import (
 	"strings"
 
 	"iwx/lib/cli"
-	"iwx/lib/desired"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
+	"iwx/lib/ops/sites/drift"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/ops/sites/sitecheck"
 	"iwx/lib/ops/sites/vhostimport"
@@ -180,7 +180,7 @@ func (v *importVerb) show(c *cli.Context, editor *sites.Editor, importer *vhosti
 		hints = lists.AppendNew(hints, advice...)
 	}
 	if ch != nil {
-		lines = append(lines, desired.ShadowingHosts(c, editor.Root, editor.Web, importer.Existing, ch.Specs)...)
+		lines = append(lines, drift.ShadowingHosts(c, editor.Root, editor.Web, importer.Existing, ch.Specs)...)
 	}
 	for _, line := range lines {
 		if err := c.Printf("%s\n", line); err != nil {

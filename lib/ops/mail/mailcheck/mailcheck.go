@@ -19,6 +19,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
+	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -41,7 +42,7 @@ func Run(ctx context.Context, server *local.Server, directory *mail.Directory, o
 	if err != nil {
 		return nil, err
 	}
-	defaults, err := cluster.ZoneDefaults(ctx, server)
+	defaults, err := dnsops.ZoneDefaults(ctx, server, cluster)
 	if err != nil {
 		return nil, err
 	}

@@ -22,10 +22,10 @@ import (
 	"github.com/emersion/go-imap/v2/imapclient"
 
 	"iwx/lib/condition"
-	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
+	mailops "iwx/lib/ops/mail"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
@@ -53,9 +53,9 @@ func (d *domainChecker) checkServers(ctx context.Context, limit time.Duration) (
 		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(limit, 30*time.Second)) // the daemon may be applying the profile
 		defer cancel()
 		err = errors.Join(err, d.server.Store.ChangeMailAddress(end, t.name, func(*mail.Address) (*mail.Address, error) { return nil, nil }),
-			desired.ServeMail(end, d.server, d.server.Now), os.RemoveAll(filepath.Join(d.server.Root, mailserver.Mailbox(t.name))))
+			mailops.Serve(end, d.server, d.server.Now), os.RemoveAll(filepath.Join(d.server.Root, mailserver.Mailbox(t.name))))
 	}()
-	if err := desired.ServeMail(ctx, d.server, d.server.Now); err != nil {
+	if err := mailops.Serve(ctx, d.server, d.server.Now); err != nil {
 		return err
 	}
 	d.server.WarnIfDown("the nodes do not get the test account")

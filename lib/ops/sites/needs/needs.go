@@ -12,8 +12,8 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/prereq"
-	"iwx/lib/desired"
 	"iwx/lib/local"
+	"iwx/lib/ops/sites/drift"
 	"iwx/lib/ops/sites/sitecheck"
 	"iwx/lib/site"
 	"iwx/lib/site/phpfpm"
@@ -216,7 +216,7 @@ func (need *needs) check(ctx context.Context, s *local.Server) (warnings []strin
 		}
 	}
 	if need.php != "" || need.zones {
-		lacking, err := desired.MissingPrerequisites(ctx, s)
+		lacking, err := drift.MissingPrerequisites(ctx, s)
 		if err != nil {
 			return nil, err
 		}

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
-	"iwx/lib/desired"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/drift"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
@@ -66,7 +66,7 @@ func NewSites(ctx context.Context, editor *sites.Editor, requests []Request) (*s
 	}
 	p.Change.LastUID = p.last
 	if p.existing != nil {
-		p.Change.Warnings = append(p.Change.Warnings, desired.ShadowingHosts(ctx, editor.Root, editor.Web, p.existing, p.Change.Specs)...)
+		p.Change.Warnings = append(p.Change.Warnings, drift.ShadowingHosts(ctx, editor.Root, editor.Web, p.existing, p.Change.Specs)...)
 	}
 	return p.Change, wrong.Join()
 }

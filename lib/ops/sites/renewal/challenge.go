@@ -19,9 +19,9 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
-	"iwx/lib/desired"
 	"iwx/lib/dns/bind"
 	"iwx/lib/local"
+	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/sites"
 	"iwx/lib/site/certorder"
 	"iwx/lib/sys/command"
@@ -206,7 +206,7 @@ func (r *renewal) answerByDNS(ctx context.Context, domain, name, text string) er
 	if err := r.serveZones(ctx); err != nil {
 		return err
 	}
-	names, err := desired.NameServer(r.Server, r.Now)
+	names, err := dnsops.NameServer(r.Server, r.Now)
 	if err != nil {
 		return err
 	}
@@ -252,6 +252,6 @@ func (r *renewal) serveZones(ctx context.Context) error {
 		return err
 	}
 	defer lock.Close()
-	_, err = desired.ServeZones(ctx, r.Server, r.Now)
+	_, err = dnsops.ServeZones(ctx, r.Server, r.Now)
 	return err
 }

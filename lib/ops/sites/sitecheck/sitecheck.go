@@ -10,10 +10,10 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/condition"
-	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites/drift"
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -139,7 +139,7 @@ func Ask(ctx context.Context, server *local.Server, targets *Servers, timeout ti
 	var nodes []cluster.Node
 	nodes, s.number, err = await.Reports(ctx, server, targets.IDs(), timeout, func() {
 		if targets.Manager {
-			inspector := &desired.Inspector{Server: server, Now: server.Now, Wait: timeout}
+			inspector := &drift.Inspector{Server: server, Now: server.Now, Wait: timeout}
 			list = append(list, Answer{Server: server.Identity.Name, Report: inspector.Inspect(ctx)})
 		}
 	})

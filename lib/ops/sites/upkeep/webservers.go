@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"time"
 
-	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
@@ -35,12 +34,12 @@ func (w *UnitWatcher) Check(ctx context.Context) error {
 	if w.round++; w.round%5 != 1 {
 		return nil
 	}
-	sites, err := desired.RescueSharedPools(ctx, w.Server)
+	sites, err := rescueSharedPools(ctx, w.Server)
 	if sites > 0 {
 		w.Log.Info("switched sites whose PHP version was removed to a newer version", "sites", sites)
 	}
 	if !w.refreshed {
-		n, failed := desired.RefreshUnits(ctx, w.Server)
+		n, failed := refreshUnits(ctx, w.Server)
 		if n > 0 && failed == nil && unit.On(w.Server.Root, nil).HasSystemd() { // An upgrade leaves the old page cache running.
 			failed = systemd.Do(ctx, "try-restart", unit.CacheUnit)
 		}

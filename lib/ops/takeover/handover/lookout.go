@@ -11,10 +11,10 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/api"
 	"iwx/lib/database"
-	"iwx/lib/desired"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/appliers"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/daemon"
@@ -136,7 +136,7 @@ func (r *Role) GiveUp(ctx context.Context, successor *cluster.Successor) error {
 	}
 	r.stopWrites(ctx)
 	setup.HoldMail(ctx, r.Server.Root, r.Log)
-	if err := desired.TakeBack(ctx, r.Server, r.Server.Now); err != nil {
+	if err := appliers.TakeBack(ctx, r.Server, r.Server.Now); err != nil {
 		return fault.WithCode(fmt.Errorf("%s; some of its services are still running: %w", successor, err), fault.Failed)
 	}
 	// A switchover has stopped Postfix, maybe under an earlier daemon.

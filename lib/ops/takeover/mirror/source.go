@@ -23,6 +23,7 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/appliers"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/ops/takeover/handover"
 	"iwx/lib/snapshot"
@@ -81,8 +82,8 @@ func (s *Source) Serve(ctx context.Context, id string, req *cluster.MirrorReques
 		return nil, s.Role.CheckReplaceable(ctx)
 	case req.Share == takeover.RehearsalShare:
 		return s.Role.Rehearse()
-	case req.Share == desired.CephKeyShare:
-		sealed, err := desired.SealCephKey(s.Server.LatestConfig().Storage, req.Recipient)
+	case req.Share == appliers.CephKeyShare:
+		sealed, err := appliers.SealCephKey(s.Server.LatestConfig().Storage, req.Recipient)
 		if err != nil {
 			return nil, err
 		}

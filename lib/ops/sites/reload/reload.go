@@ -1,4 +1,6 @@
-package desired
+// Package reload reloads the web servers after changes of their configuration: at most once in an interval, and on
+// one server of the cluster at a time. Tools request reloads with a Limiter, and the daemon's Reloader carries them out.
+package reload
 
 import (
 	"context"
@@ -9,6 +11,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
+	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/site/vhost"
 	"iwx/lib/state"
@@ -18,13 +21,13 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// ReloadLimiter reloads programs of this server, each at most once in the interval of its kind. A
+// Limiter reloads programs of this server, each at most once in the interval of its kind. A
 // tool requests a reload together with the change of the configuration. iwx-queued reloads the
 // program, and saves the result for tools that wait. Without a daemon, a tool that waits does this
 // itself. The request is in the state before the change is made, so none is lost when a process is
 // killed. Web servers reload one after the other: the daemon asks the manager for the server's turn
 // (cluster.Manager.Reload).
-type ReloadLimiter struct {
+type Limiter struct {
 	Server *local.Server // with the settings in force
 	Now    func() time.Time
 
@@ -44,7 +47,7 @@ const (
 
 // Change requests a reload of a program, makes the change, and returns the number of the
 // request. Nothing reloads meanwhile. An urgent request does not wait for the interval.
-func (l ReloadLimiter) Change(ctx context.Context, kind, name string, urgent bool, change func() error) (request uint64, err error) {
+func (l Limiter) Change(ctx context.Context, kind, name string, urgent bool, change func() error) (request uint64, err error) {
 	unlock, err := l.lock(ctx)
 	if err != nil {
 		return 0, err
@@ -59,8 +62,8 @@ func (l ReloadLimiter) Change(ctx context.Context, kind, name string, urgent boo
 
 // lock keeps reloads apart from changes of the configuration. Take SiteLock first if both are
 // needed.
-func (l ReloadLimiter) lock(ctx context.Context) (unlock func(), err error) {
-	f, err := daemon.WaitLock(ctx, l.Server.ReloadLock, lockWait, "changing or reloading a program")
+func (l Limiter) lock(ctx context.Context) (unlock func(), err error) {
+	f, err := daemon.WaitLock(ctx, l.Server.ReloadLock, desired.LockWait, "changing or reloading a program")
 	if err != nil {
 		return nil, err
 	}
@@ -70,10 +73,10 @@ func (l ReloadLimiter) lock(ctx context.Context) (unlock func(), err error) {
 // lockSites gets the lock of the sites and this server's turn to reload. The caller closes sites and calls
 // end. It never waits for one while it has the other: a turn can come after minutes, and changes of sites
 // wait for reloads.
-func (l ReloadLimiter) lockSites(ctx context.Context) (sites *os.File, end func(), err error) {
+func (l Limiter) lockSites(ctx context.Context) (sites *os.File, end func(), err error) {
 	for {
 		// Wait until the lock is free, but do not hold it while waiting for the turn.
-		if sites, err = daemon.WaitLock(ctx, l.Server.SiteLock, lockWait, "changing sites"); err != nil {
+		if sites, err = daemon.WaitLock(ctx, l.Server.SiteLock, desired.LockWait, "changing sites"); err != nil {
 			return nil, nil, err
 		}
 		if err := flock.Unlock(sites); err != nil {
@@ -92,6 +95,26 @@ func (l ReloadLimiter) lockSites(ctx context.Context) (sites *os.File, end func(
 			return nil, nil, err
 		}
 	}
+}
+
+// Exclude keeps others from reloading programs and from changing sites, so that they cannot load a configuration that
+// the caller has not tested yet. It waits for this server's turn. The caller ends all of that with release.
+func (l Limiter) Exclude(ctx context.Context) (release func(), err error) {
+	sites, endTurn, err := l.lockSites(ctx)
+	if err != nil {
+		return nil, err
+	}
+	unlock, err := l.lock(ctx)
+	if err != nil {
+		endTurn()
+		sites.Close()
+		return nil, err
+	}
+	return func() {
+		unlock()
+		endTurn()
+		sites.Close()
+	}, nil
 }
 
 // Pauses of Wait and ReloadDue.
@@ -114,7 +137,7 @@ const (
 // Without a daemon, it reloads the program itself. If patient is false, it waits neither for the interval nor
 // for other servers: the daemon reloads in time. It returns nil without a reload if that of another server
 // has failed.
-func (l ReloadLimiter) Wait(ctx context.Context, kind, name string, request uint64, patient bool) error {
+func (l Limiter) Wait(ctx context.Context, kind, name string, request uint64, patient bool) error {
 	pause, took := duePause, wait.Stopwatch()
 	var endNotice func()
 	defer func() {
@@ -150,7 +173,7 @@ func (l ReloadLimiter) Wait(ctx context.Context, kind, name string, request uint
 
 // ReloadDue reloads the programs whose reload is due, and returns the time until the daemon has to call it
 // again. It calls tried with the result of each reload.
-func (l ReloadLimiter) ReloadDue(ctx context.Context, tried func(state.Reload)) (next time.Duration, err error) {
+func (l Limiter) ReloadDue(ctx context.Context, tried func(state.Reload)) (next time.Duration, err error) {
 	list, err := l.Server.Store.Reloads(ctx)
 	next = maxPause
 	for i := range list {
@@ -174,7 +197,7 @@ func (l ReloadLimiter) ReloadDue(ctx context.Context, tried func(state.Reload)) 
 
 // inTurn reloads the program if the manager gives this server its turn, and reports the end of the turn.
 // Otherwise it saves why the reload waits. did reports whether a reload was tried.
-func (l ReloadLimiter) inTurn(ctx context.Context, r *state.Reload) (did bool, err error) {
+func (l Limiter) inTurn(ctx context.Context, r *state.Reload) (did bool, err error) {
 	if l.Turn == nil {
 		return l.reload(ctx, r)
 	}
@@ -191,7 +214,7 @@ func (l ReloadLimiter) inTurn(ctx context.Context, r *state.Reload) (did bool, e
 
 // EndOfTurn returns the report that ends this server's turn, with the information whether a reload
 // fails. It works also after ctx has ended.
-func (l ReloadLimiter) EndOfTurn(ctx context.Context) cluster.ReloadRequest {
+func (l Limiter) EndOfTurn(ctx context.Context) cluster.ReloadRequest {
 	list, _ := l.Server.Store.Reloads(context.WithoutCancel(ctx)) // without the state, do not stop other servers
 	return cluster.ReloadRequest{Done: true, Failed: slices.ContainsFunc(list, func(r state.Reload) bool {
 		return r.Pending() && r.Error != ""
@@ -199,7 +222,7 @@ func (l ReloadLimiter) EndOfTurn(ctx context.Context) cluster.ReloadRequest {
 }
 
 // awaitTurn blocks until it is this server's turn, which lasts until end is called.
-func (l ReloadLimiter) awaitTurn(ctx context.Context) (end func(), err error) {
+func (l Limiter) awaitTurn(ctx context.Context) (end func(), err error) {
 	if l.Turn == nil {
 		return func() {}, nil
 	}
@@ -211,15 +234,15 @@ func (l ReloadLimiter) awaitTurn(ctx context.Context) (end func(), err error) {
 
 // untilDue returns the time until the reload is due, by the manager's site.reload_interval. A node takes the
 // interval from its profile.
-func (l ReloadLimiter) untilDue(ctx context.Context, r *state.Reload) (time.Duration, error) {
-	spec := webSpec{Interval: l.Server.Config.Site.ReloadInterval}
+func (l Limiter) untilDue(ctx context.Context, r *state.Reload) (time.Duration, error) {
+	spec := desired.WebSpec{Interval: l.Server.Config.Site.ReloadInterval}
 	if !l.Server.IsManager() {
 		saved, err := l.Server.Store.Profile().Load(ctx)
 		if err != nil {
 			return 0, err
 		}
 		for _, item := range saved.Desired.Items {
-			if item.Kind == KindWeb && len(item.Spec) > 0 { // the first site's entry comes before the item
+			if item.Kind == cluster.KindWeb && len(item.Spec) > 0 { // the first site's entry comes before the item
 				if err := item.Decode(&spec); err != nil {
 					return 0, err
 				}
@@ -231,7 +254,7 @@ func (l ReloadLimiter) untilDue(ctx context.Context, r *state.Reload) (time.Dura
 
 // reload reloads the program if that is due, and saves the result, also in r. did reports whether it was
 // tried. The error of the program is in r.Error, not in err.
-func (l ReloadLimiter) reload(ctx context.Context, r *state.Reload) (did bool, err error) {
+func (l Limiter) reload(ctx context.Context, r *state.Reload) (did bool, err error) {
 	unlock, err := l.lock(ctx)
 	if err != nil {
 		return false, err
@@ -248,7 +271,7 @@ func (l ReloadLimiter) reload(ctx context.Context, r *state.Reload) (did bool, e
 
 	// Have the program load its configuration, unless it is not installed any more.
 	switch r.Kind {
-	case KindWeb:
+	case cluster.KindWeb:
 		for _, web := range vhost.Find(l.Server.Root) {
 			if web.Name == r.Name {
 				err = web.Reload(ctx)
@@ -272,7 +295,7 @@ func (l ReloadLimiter) reload(ctx context.Context, r *state.Reload) (did bool, e
 
 // Finish blocks until all requested reloads are done, and repeats those that have failed. An urgent
 // call does not wait for the interval.
-func (l ReloadLimiter) Finish(ctx context.Context, urgent bool) error {
+func (l Limiter) Finish(ctx context.Context, urgent bool) error {
 	list, err := l.Server.Store.Reloads(ctx)
 	for i := range list {
 		if !list[i].Pending() {
@@ -287,27 +310,11 @@ func (l ReloadLimiter) Finish(ctx context.Context, urgent bool) error {
 	return err
 }
 
-// KindWeb is the kind of web servers among the programs that are reloaded, and of the
-// profile's item that gives a server the interval of their reloads.
-const KindWeb = cluster.KindWeb
-
-// kindPHP is the kind of the shared PHP-FPM among those programs.
+// kindPHP is the kind of the shared PHP-FPM among the programs that are reloaded. That of web servers is cluster.KindWeb.
 const kindPHP = "php"
 
-// webSpec is the spec of the item.
-type webSpec struct {
-	Interval time.Duration `json:"interval"` // site.reload_interval, in nanoseconds
-}
-
-// addWeb adds the item with the interval, if there are sites.
-func (c *Cluster) addWeb(profile *items) {
-	if c.Sites {
-		profile.add(converge.Make(KindWeb, "sites", webSpec{Interval: c.Config.Site.ReloadInterval}))
-	}
-}
-
-// Check implements converge.Applier for KindWeb: the item fails while a reload fails.
-func (l ReloadLimiter) Check(ctx context.Context, _ converge.Item) (change string, err error) {
+// Check implements converge.Applier for cluster.KindWeb: the item fails while a reload fails.
+func (l Limiter) Check(ctx context.Context, _ converge.Item) (change string, err error) {
 	list, err := l.Server.Store.Reloads(ctx)
 	for _, r := range list {
 		if r.Pending() && r.Error != "" {
@@ -318,9 +325,9 @@ func (l ReloadLimiter) Check(ctx context.Context, _ converge.Item) (change strin
 }
 
 // Apply implements converge.Applier. The daemon reloads, so there is nothing to do.
-func (l ReloadLimiter) Apply(context.Context, converge.Item) error { return nil }
+func (l Limiter) Apply(context.Context, converge.Item) error { return nil }
 
 // Remove implements converge.Applier: with the last site, no reload stays pending.
-func (l ReloadLimiter) Remove(ctx context.Context, _ converge.Item) error {
+func (l Limiter) Remove(ctx context.Context, _ converge.Item) error {
 	return l.Finish(ctx, Urgent)
 }

@@ -1,4 +1,4 @@
-package desired
+package dns
 
 import (
 	"cmp"
@@ -12,57 +12,24 @@ import (
 	"time"
 
 	"iwx/lib/converge"
+	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/dns/bind"
 	"iwx/lib/dns/dnsitem"
 	"iwx/lib/local"
-	"iwx/lib/sys/conf"
 )
 
-// NameServer returns the BIND of this server. It fails if none is installed.
-func NameServer(s *local.Server, now func() time.Time) (*bind.Server, error) {
-	b := bind.Find(s.Root, now)
-	if b == nil {
-		return nil, bind.Missing()
-	}
-	b.Address, b.Systemd = s.Identity.Address, !s.Sandboxed()
-	return b, nil
-}
+// zonesLimit is enough for 10,000 new zones on a slow server. For a thousand, BIND needs seconds.
+const zonesLimit = 10 * time.Minute
 
-// ServeZones makes the manager's BIND serve the present zones, and returns those that are refused. It does
-// not write the files of zones that are equal to one of known. The caller holds the lock of the profile, or
-// is its applier.
-func ServeZones(ctx context.Context, s *local.Server, now func() time.Time, known ...dns.Zone) (bind.Refused, error) {
-	former := dns.IndexOf(known)
-	b, want, err := zones(ctx, s, now, func(b *bind.Server, z *dns.Zone, _ *dns.Defaults) bool {
-		return former[z.Name] != nil && reflect.DeepEqual(former[z.Name], z) && b.ZoneStamp(z.Name) != ""
-	})
-	if err != nil || want == nil {
-		return nil, err
+// Appliers returns the applier of the item that makes a server serve the zones: as their primary on the manager, and as
+// a secondary on a node.
+func Appliers(s *local.Server, now func() time.Time) []desired.Applier {
+	var applier converge.Applier = secondaryApplier{zoneApplier{s, now}}
+	if s.IsManager() {
+		applier = &primaryApplier{zoneApplier: zoneApplier{s, now}}
 	}
-	return b.Serve(ctx, want)
-}
-
-// zones returns the manager's BIND and its desired configuration, both nil if BIND is not used. Zones for
-// which unchanged returns true are not rendered. It reads the settings again: the appliers of a daemon have
-// those from its start.
-func zones(ctx context.Context, s *local.Server, now func() time.Time, unchanged func(*bind.Server, *dns.Zone, *dns.Defaults) bool) (*bind.Server, *bind.Primary, error) {
-	config, err := conf.Load(ctx, s.Paths.Config)
-	if err != nil {
-		return nil, nil, err
-	}
-	fresh := *s
-	fresh.Config = config
-	c, err := Load(ctx, &fresh)
-	if err != nil || c.DNS == nil {
-		return nil, nil, err
-	}
-	b, err := NameServer(s, now)
-	if err != nil {
-		return nil, nil, err
-	}
-	want, err := c.primary(ctx, s, func(z *dns.Zone, in *dns.Defaults) bool { return unchanged(b, z, in) })
-	return b, want, err
+	return []desired.Applier{{Kind: dnsitem.Kind, Applier: applier, Limit: zonesLimit}}
 }
 
 // zoneApplier is the common part of the appliers of dnsitem.Kind.
@@ -156,7 +123,7 @@ func (a *primaryApplier) Check(ctx context.Context, item converge.Item) (change 
 	b, _ := NameServer(a.server, a.now)
 	files := ""
 	if b != nil {
-		files = b.Stamp(a.server.Paths.Config, templateFile(a.server))
+		files = b.Stamp(a.server.Paths.Config, desired.ZoneTemplateFile(a.server))
 	}
 	// Skip the files if nothing has changed since a recent check: thousands of zones take seconds.
 	known := a.checked.Load()
@@ -173,7 +140,7 @@ func (a *primaryApplier) Check(ctx context.Context, item converge.Item) (change 
 		expected = len(*files)
 	}
 	found := make(map[string]zoneFile, expected)
-	b, want, err := zones(ctx, a.server, a.now, a.stays(found))
+	b, want, err := wantedBIND(ctx, a.server, a.now, a.stays(found))
 	if err != nil || want == nil {
 		return "", err
 	}
@@ -253,7 +220,7 @@ func (a *primaryApplier) plan(ctx context.Context, item converge.Item) (*bind.Pl
 	if planned := a.planned.Swap(nil); planned != nil && planned.item == string(item.Spec) {
 		return planned.plan, nil
 	}
-	b, want, err := zones(ctx, a.server, a.now, a.stays(map[string]zoneFile{}))
+	b, want, err := wantedBIND(ctx, a.server, a.now, a.stays(map[string]zoneFile{}))
 	if err != nil || want == nil {
 		return nil, err
 	}

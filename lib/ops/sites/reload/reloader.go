@@ -1,4 +1,4 @@
-package desired
+package reload
 
 import (
 	"context"
@@ -72,8 +72,8 @@ func (r *Reloader) Run(ctx context.Context) error {
 }
 
 // Limiter returns the limiter of reloads, with the present settings.
-func (r *Reloader) Limiter() ReloadLimiter {
-	return ReloadLimiter{Server: r.Server.Latest(), Now: r.Server.Now, Turn: r.Turns.Take}
+func (r *Reloader) Limiter() Limiter {
+	return Limiter{Server: r.Server.Latest(), Now: r.Server.Now, Turn: r.Turns.Take}
 }
 
 // Turns asks the manager for this server's turn to reload, so that the servers do not all reload at once.

@@ -1,4 +1,4 @@
-package desired
+package appliers
 
 import (
 	"cmp"
@@ -6,14 +6,25 @@ import (
 	"io"
 	"time"
 
+	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/converge"
 	"iwx/lib/converge/storage"
 	"iwx/lib/database"
+	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/sys/conf"
 )
+
+// standbyAppliers returns the appliers of the standby and of automatic failover.
+func standbyAppliers(s *local.Server) []desired.Applier {
+	return []desired.Applier{
+		{Kind: standby.Kind, Applier: standbyApplier{standby.Applier{Key: standby.Key(s.StandbyKey)}, s}},
+		{Kind: failover.Kind, Applier: desired.Passive[failover.Spec]{}},
+		{Kind: failover.KindCorosync, Applier: failover.Corosync{Root: s.Root}, Limit: desired.UnitsLimit},
+	}
+}
 
 // standbyApplier also ends the replica of the databases, which iwx-queued has set up with the mirror.
 type standbyApplier struct {

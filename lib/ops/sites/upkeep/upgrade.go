@@ -1,12 +1,12 @@
-package desired
+package upkeep
 
 import (
 	"context"
 	"errors"
 	"os"
 	"path/filepath"
-	"time"
 
+	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/phpfpm"
@@ -16,30 +16,12 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/lists"
-	"iwx/lib/sys/panics"
-	"iwx/lib/sys/sockets"
 )
 
-// unitDifferences returns how the virtual host and the unit of a site differ from its spec; entries may be empty.
-// shared says that it still has a pool in the shared PHP-FPM, which is right until its template is applied again.
-func unitDifferences(units unit.Units, web *vhost.Server, spec *site.Spec, shared bool) []string {
-	switch {
-	case web == nil && spec.VHost != "":
-		return nil // the missing web server is reported
-	case web == nil:
-		return []string{units.Difference(spec)}
-	case !shared:
-		return []string{web.Difference(spec.Domain, units.VHost(web, &spec.Site, spec.VHost)), units.Difference(spec)}
-	case phpfpm.WantsOwnMaster(spec.Pool):
-		return []string{"its PHP still runs in the shared PHP-FPM"}
-	}
-	return []string{web.Difference(spec.Domain, web.ThroughMount(spec.VHost, spec.Dir))}
-}
-
-// RescueSharedPools runs the sites whose shared PHP-FPM was removed, as by an upgrade of the distribution, in masters
+// rescueSharedPools runs the sites whose shared PHP-FPM was removed, as by an upgrade of the distribution, in masters
 // of their own with the next newer version. A link leads there from the socket that their virtual hosts name.
 // It returns the number of sites that it has moved.
-func RescueSharedPools(ctx context.Context, server *local.Server) (moved int, err error) {
+func rescueSharedPools(ctx context.Context, server *local.Server) (moved int, err error) {
 	stranded, gone := map[string]bool{}, map[*phpfpm.Server]bool{}
 	for domain, fpm := range phpfpm.SharedPools(server.Root) {
 		if _, known := gone[fpm]; !known {
@@ -52,7 +34,7 @@ func RescueSharedPools(ctx context.Context, server *local.Server) (moved int, er
 	if len(stranded) == 0 {
 		return 0, nil
 	}
-	lock, err := daemon.WaitLock(ctx, server.SiteLock, lockWait, "changing sites")
+	lock, err := daemon.WaitLock(ctx, server.SiteLock, desired.LockWait, "changing sites")
 	if err != nil {
 		return 0, err
 	}
@@ -83,14 +65,14 @@ func RescueSharedPools(ctx context.Context, server *local.Server) (moved int, er
 	return moved, nil
 }
 
-// RefreshUnits rewrites the units that the previous release has written, and returns their number. See unit.Site.Outdated.
-func RefreshUnits(ctx context.Context, server *local.Server) (refreshed int, err error) {
+// refreshUnits rewrites the units that the previous release has written, and returns their number. See unit.Site.Outdated.
+func refreshUnits(ctx context.Context, server *local.Server) (refreshed int, err error) {
 	units := unit.On(server.Root, nil)
 	outdated := lists.Set(lists.Filter(units.Domains(), func(domain string) bool { s, _ := units.Read(domain); return s.Outdated() }))
 	if len(outdated) == 0 {
 		return 0, nil
 	}
-	lock, err := daemon.WaitLock(ctx, server.SiteLock, lockWait, "changing sites")
+	lock, err := daemon.WaitLock(ctx, server.SiteLock, desired.LockWait, "changing sites")
 	if err != nil {
 		return 0, err
 	}
@@ -105,23 +87,4 @@ func RefreshUnits(ctx context.Context, server *local.Server) (refreshed int, err
 		err = errors.Join(err, failed)
 	}
 	return len(here), err
-}
-
-// unreachableTargets returns a fault for each site whose proxy target accepts no connection on this server.
-func unreachableTargets(ctx context.Context, root string, specs []site.Spec) (list []site.Drift) {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
-	results := panics.Each(len(specs), len(specs), func(i int) error {
-		network, address := specs[i].ProxyAddress(root)
-		if address == "" || specs[i].Suspended {
-			return nil
-		}
-		return errors.Unwrap(sockets.TryDial(ctx, network, address, 0))
-	})
-	for i, err := range results {
-		if err != nil {
-			list = append(list, site.Drift{Domain: specs[i].Domain, Description: "its application at " + specs[i].Proxy + " cannot be reached: " + err.Error()})
-		}
-	}
-	return list
 }

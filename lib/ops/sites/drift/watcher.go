@@ -1,4 +1,4 @@
-package desired
+package drift
 
 import (
 	"context"
@@ -23,8 +23,8 @@ const (
 	inspectRetry = time.Minute      // after further errors
 )
 
-// SiteWatcher checks the sites on a node, at intervals and when the manager asks.
-type SiteWatcher struct {
+// Watcher checks the sites on a node, at intervals and when the manager asks.
+type Watcher struct {
 	Server   *local.Server
 	Log      *slog.Logger
 	Replayer *replay.Replayer
@@ -40,7 +40,7 @@ type SiteWatcher struct {
 }
 
 // Init prepares the watcher for use, and returns it.
-func (w *SiteWatcher) Init() *SiteWatcher {
+func (w *Watcher) Init() *Watcher {
 	w.inspector = &Inspector{Server: w.Server, Now: w.Server.Now, Done: func() uint64 { return w.Replayer.Status().Done }}
 	w.wake = wait.NewSignal()
 	w.report.Store(&site.Report{})
@@ -49,7 +49,7 @@ func (w *SiteWatcher) Init() *SiteWatcher {
 
 // Request starts a check unless this request or a later one has arrived before, and reports whether it has. It implements
 // cluster.SiteCheckService.
-func (w *SiteWatcher) Request(_ context.Context, number uint64) bool {
+func (w *Watcher) Request(_ context.Context, number uint64) bool {
 	for last := w.asked.Load(); last < number; last = w.asked.Load() {
 		if w.asked.CompareAndSwap(last, number) {
 			w.wake.Set()
@@ -61,13 +61,13 @@ func (w *SiteWatcher) Request(_ context.Context, number uint64) bool {
 
 // Extend adds the report to the node's status. An empty report, before the first check, shows that
 // this node can check its sites.
-func (w *SiteWatcher) Extend(s *cluster.Status) {
+func (w *Watcher) Extend(s *cluster.Status) {
 	s.Sites, s.SiteFormat = w.report.Load(), site.Format
 	s.Cache, _ = w.cache.Load().(site.CacheCounts)
 }
 
 // Run checks the sites until ctx is done.
-func (w *SiteWatcher) Run(ctx context.Context) error {
+func (w *Watcher) Run(ctx context.Context) error {
 	if err := w.Replayer.WaitLoaded(ctx); err != nil {
 		return nil // the daemon ends
 	}
@@ -87,7 +87,7 @@ type signs struct {
 	mounted bool // all shares are known to be healthy
 }
 
-func (w *SiteWatcher) signs() signs {
+func (w *Watcher) signs() signs {
 	units, mounts := unit.On(w.Server.Root, nil), w.Mounts()
 	return signs{len(units.Notices()), units.CacheActive(), len(mounts) > 0 && converge.WorstMount(mounts) == nil}
 }
@@ -100,7 +100,7 @@ func (s signs) outdate(r *site.Report, before signs) bool {
 
 // Once checks the sites, and puts the result into the node's status. A check that is cut short reports
 // nothing.
-func (w *SiteWatcher) Once(ctx context.Context) {
+func (w *Watcher) Once(ctx context.Context) {
 	select {
 	case <-w.wake: // this check answers all orders until now
 	default:
@@ -133,7 +133,7 @@ func (w *SiteWatcher) Once(ctx context.Context) {
 // wait waits until the next check of the sites is due, and returns true; it returns false when ctx ends. A
 // check is due on an order, after about inspectEvery, or if its result may have changed. before has the
 // signs from before the last check. Meanwhile, it keeps the counts of the page cache up to date.
-func (w *SiteWatcher) wait(ctx context.Context, before signs) bool {
+func (w *Watcher) wait(ctx context.Context, before signs) bool {
 	checkedAt := w.Server.Now()
 	due, again := time.NewTimer(wait.Jitter(inspectEvery)), time.NewTicker(inspectAgain)
 	defer due.Stop()

@@ -1,4 +1,4 @@
-package desired
+package reload
 
 import (
 	"context"
@@ -23,7 +23,7 @@ import (
 // Reloads succeed until fail is called.
 type limited struct {
 	*testing.T
-	ReloadLimiter
+	Limiter
 }
 
 func newLimited(t *testing.T, interval time.Duration) *limited {
@@ -44,7 +44,7 @@ func newLimited(t *testing.T, interval time.Duration) *limited {
 	t.Cleanup(func() { store.Close() })
 	s := &local.Server{Paths: paths, Store: store, Identity: &cluster.Identity{Role: cluster.RoleManager}}
 	s.Config.Site.ReloadInterval = interval
-	return &limited{t, ReloadLimiter{Server: s, Now: time.Now}}
+	return &limited{t, Limiter{Server: s, Now: time.Now}}
 }
 
 // fail makes reloads fail from now on, or succeed again.
@@ -62,7 +62,7 @@ func (l *limited) fail(fail bool) {
 // change requests a reload, and returns the number of the request.
 func (l *limited) change(urgent bool) uint64 {
 	l.Helper()
-	request, err := l.Change(l.Context(), KindWeb, "apache2", urgent, func() error { return nil })
+	request, err := l.Change(l.Context(), cluster.KindWeb, "apache2", urgent, func() error { return nil })
 	if err != nil {
 		l.Fatal(err)
 	}
@@ -74,7 +74,7 @@ func (l *limited) waits(request uint64, patient bool) *state.Reload {
 	l.Helper()
 	ctx, cancel := context.WithTimeout(l.Context(), testenv.Wait())
 	defer cancel()
-	if err := l.Wait(ctx, KindWeb, "apache2", request, patient); err != nil {
+	if err := l.Wait(ctx, cluster.KindWeb, "apache2", request, patient); err != nil {
 		l.Fatal(err)
 	}
 	return l.is()
@@ -82,7 +82,7 @@ func (l *limited) waits(request uint64, patient bool) *state.Reload {
 
 func (l *limited) is() *state.Reload {
 	l.Helper()
-	is, err := l.Server.Store.Reload(l.Context(), KindWeb, "apache2")
+	is, err := l.Server.Store.Reload(l.Context(), cluster.KindWeb, "apache2")
 	if err != nil {
 		l.Fatal(err)
 	}
@@ -113,7 +113,7 @@ func TestReloadsKeepApart(t *testing.T) {
 	}
 	short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
-	if err := l.Wait(short, KindWeb, "apache2", second, true); !errors.Is(err, context.DeadlineExceeded) {
+	if err := l.Wait(short, cluster.KindWeb, "apache2", second, true); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("%v: it did not wait", err)
 	}
 	if is := l.waits(first, true); is.Loaded != first {
@@ -160,7 +160,7 @@ func TestDaemonReloads(t *testing.T) {
 	}
 	short, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if err := l.Wait(short, KindWeb, "apache2", request, false); !errors.Is(err, context.DeadlineExceeded) || l.is().Tried != 0 {
+	if err := l.Wait(short, cluster.KindWeb, "apache2", request, false); !errors.Is(err, context.DeadlineExceeded) || l.is().Tried != 0 {
 		t.Fatalf("the tool did not leave the reload to the daemon: %v", err)
 	}
 	last := l.change(false)
@@ -171,7 +171,7 @@ func TestDaemonReloads(t *testing.T) {
 		t.Errorf("%+v", is)
 	}
 	for range 2 { // another process has reloaded between the check and the lock
-		stale := state.Reload{Kind: KindWeb, Name: "apache2", Requested: last}
+		stale := state.Reload{Kind: cluster.KindWeb, Name: "apache2", Requested: last}
 		if did, err := l.reload(t.Context(), &stale); did || err != nil || stale.Last.IsZero() {
 			t.Errorf("reloaded again: %+v, %v", stale, err)
 		}
@@ -190,7 +190,7 @@ func TestDaemonReloads(t *testing.T) {
 	}
 
 	// A request for a program that was replaced by another.
-	if _, err := l.Server.Store.RequestReload(t.Context(), KindWeb, "nginx", false); err != nil {
+	if _, err := l.Server.Store.RequestReload(t.Context(), cluster.KindWeb, "nginx", false); err != nil {
 		t.Fatal(err)
 	}
 	if tried := l.due(); len(tried) != 1 || tried[0].Name != "nginx" || tried[0].Pending() {
@@ -208,7 +208,7 @@ func TestReloadThatFails(t *testing.T) {
 	request := l.change(false)
 	const text = `contains "no process id" instead of a process id`
 	for range 2 { // a later waiter does not repeat it
-		if err := l.Wait(t.Context(), KindWeb, "apache2", request, true); err == nil || !strings.Contains(err.Error(), text) {
+		if err := l.Wait(t.Context(), cluster.KindWeb, "apache2", request, true); err == nil || !strings.Contains(err.Error(), text) {
 			t.Fatalf("%v", err)
 		}
 	}
@@ -241,7 +241,7 @@ func TestFinish(t *testing.T) {
 		t.Errorf("%v, %+v", err, l.is())
 	}
 	l.fail(true)
-	if err := l.Wait(t.Context(), KindWeb, "apache2", l.change(false), true); err == nil {
+	if err := l.Wait(t.Context(), cluster.KindWeb, "apache2", l.change(false), true); err == nil {
 		t.Error("the reload did not fail")
 	}
 	if err := l.Remove(t.Context(), converge.Item{}); err == nil {

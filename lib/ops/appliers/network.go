@@ -1,0 +1,48 @@
+package appliers
+
+import (
+	"context"
+	"net/netip"
+
+	"iwx/lib/converge"
+	"iwx/lib/converge/firewall"
+	"iwx/lib/desired"
+	"iwx/lib/lb/endpoint"
+	"iwx/lib/lb/vip"
+	"iwx/lib/local"
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/systemd"
+)
+
+// networkAppliers returns the appliers of the health endpoint, the firewall and the virtual IPs. Below another root
+// directory, the machine is not changed, and an administrator starts the endpoint by hand.
+func networkAppliers(s *local.Server) []desired.Applier {
+	health := &endpoint.Applier{Files: endpoint.Files(s.Health)}
+	list := []desired.Applier{{Kind: endpoint.Kind, Applier: health, Limit: desired.UnitsLimit}}
+	if s.Sandboxed() {
+		return list
+	}
+	health.Systemctl = systemd.Do
+	addresses := &vip.Applier{
+		ChangesFile: s.Addresses, Sys: "/proc/sys", Own: func() netip.Addr { return s.Identity.Address },
+		ProbeAddress: host.ProbeAddress, Announce: host.Announce, Command: command.Run,
+	}
+	return append(list,
+		desired.Applier{Kind: firewall.Kind, Applier: firewallApplier{server: s}},
+		desired.Applier{Kind: vip.Kind, Applier: addresses},
+	)
+}
+
+// firewallApplier leaves the rules in place on a manager that was replaced, because its MariaDB keeps running.
+type firewallApplier struct {
+	firewall.Applier
+	server *local.Server
+}
+
+func (a firewallApplier) Remove(ctx context.Context, item converge.Item) error {
+	if successor, err := a.server.Store.Successor(ctx); err != nil || successor != nil && item.Name != firewall.BansItem {
+		return err
+	}
+	return a.Applier.Remove(ctx, item)
+}

@@ -1,0 +1,71 @@
+// Package sitehost is what sites add to a server: the appliers of their items in its profile, and their conditions.
+// Packages ops/appliers and ops/status collect these. Package ops/sites changes the sites themselves.
+package sitehost
+
+import (
+	"context"
+	"time"
+
+	"iwx/lib/cluster"
+	"iwx/lib/converge"
+	"iwx/lib/desired"
+	"iwx/lib/local"
+	"iwx/lib/ops/sites/reload"
+	"iwx/lib/site/localhost"
+	"iwx/lib/site/realip"
+	"iwx/lib/site/sftp"
+	"iwx/lib/site/siteitem"
+	"iwx/lib/state"
+	"iwx/lib/sys/daemon"
+)
+
+// Appliers returns the appliers of the items that prepare a server for sites. turn may be nil, see reload.AskTurn.
+func Appliers(s *local.Server, now func() time.Time, turn reload.AskTurn) []desired.Applier {
+	limiter := reload.Limiter{Server: s, Now: now, Turn: turn}
+	clientAddresses := &realip.Applier{Root: s.Root, Pending: s.Clients, Lock: limiter.Exclude}
+	list := []desired.Applier{
+		{Kind: cluster.KindWeb, Applier: reload.Limiter{Server: s, Now: now}, Limit: desired.UnitsLimit},
+		{Kind: siteitem.KindClientAddress, Applier: clientAddresses, Limit: desired.UnitsLimit},
+		{Kind: siteitem.KindLocalhost, Applier: localhost.Applier{Paths: s.Paths}, Limit: desired.UnitsLimit},
+		{Kind: siteitem.KindPasswords, Applier: passwordApplier{s}, Limit: desired.UnitsLimit},
+		{Kind: siteitem.KindSelfTest, Applier: desired.Passive[siteitem.SelfTest]{}},
+	}
+	if s.Sandboxed() {
+		return list
+	}
+	hostKeys := desired.Applier{Kind: siteitem.KindHostKeys, Applier: sftp.Applier{Run: s.Run}, Limit: desired.UnitsLimit}
+	return append(list, hostKeys)
+}
+
+// passwordApplier is the converge.Applier of siteitem.KindPasswords.
+type passwordApplier struct{ *local.Server }
+
+func (a passwordApplier) Check(context.Context, converge.Item) (change string, err error) {
+	if allowed, err := sftp.PasswordsAllowed(a.Root); allowed || err != nil {
+		return "", err
+	}
+	return "let site users log in with their passwords", nil
+}
+
+func (a passwordApplier) Apply(ctx context.Context, _ converge.Item) error { return a.allow(ctx, true) }
+
+func (a passwordApplier) Remove(ctx context.Context, _ converge.Item) error {
+	return a.allow(ctx, false)
+}
+
+func (a passwordApplier) allow(ctx context.Context, allowed bool) error {
+	lock, err := daemon.WaitLock(ctx, a.SiteLock, desired.LockWait, "changing sites")
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := sftp.AllowPasswords(a.Root, allowed); err != nil {
+		return err
+	}
+	here, err := a.Store.SitesWithKeys(ctx)
+	if err != nil {
+		return err
+	}
+	_, err = sftp.Put(ctx, a.Root, state.Specs(here)) // iwx-site check repeats its warning
+	return err
+}
