@@ -1,7 +1,8 @@
 // Package nodestatus prints the status of the nodes, for iwx-node status and iwx-queue status.
 //
 // On the manager, it has the last report of each node; on a node, it has only that node, by its own
-// journal. It sends no requests, so the page comes at once if other servers are down.
+// journal. It sends no requests, so the page comes at once if other servers are down. It only interprets reports,
+// and imports no driver: what the manager finds out about sites, mail, DNS and databases is listed in ops/status.
 package nodestatus
 
 import (
@@ -57,18 +58,13 @@ func Collect(ctx context.Context, server *local.Server) ([]Row, error) {
 	return rows, err
 }
 
-// OfManager returns the conditions of this manager, which has no queue to replay.
+// OfManager returns the conditions that this manager has in common with its nodes. It has no queue to replay.
 func OfManager(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
 	n := &cluster.Node{Name: server.Identity.Name, Membership: cluster.Member}
 	if err := ownStatus(ctx, server, n); err != nil {
 		return nil, err
 	}
-	certificates, err := SiteCertificates(ctx, server, "")
-	if err != nil {
-		return nil, err
-	}
-	zones, err := signedZones(ctx, server)
-	return slices.Concat(otherConditions(n, server.Now()), localConditions(ctx, server), certificates, zones, Mail(ctx, server)), err
+	return append(otherConditions(n, server.Now()), localConditions(ctx, server)...), nil
 }
 
 // ownStatus sets the status of this server's profile and mounts.

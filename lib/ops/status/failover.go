@@ -25,7 +25,8 @@ func (r *inspection) addFailover(d failover.Decision) {
 }
 
 // reportFailover says on the manager whether an armed failover would work now.
-func (r *inspection) reportFailover(rows []nodestatus.Row) error {
+func (r *inspection) reportFailover() error {
+	rows := r.Nodes
 	if d := failover.ReadSaved(r.Run).Decision; d.State != "" && !r.IsCleared() {
 		r.add(condition.KindManager, string(d.State), condition.Failed, d.Reason, d.Hint)
 		return nil

@@ -3,7 +3,6 @@ package status
 import (
 	"cmp"
 	"net/netip"
-	"slices"
 
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/prereq"
@@ -11,8 +10,6 @@ import (
 	"iwx/lib/converge/firewall"
 	"iwx/lib/desired"
 	"iwx/lib/ops/balancer"
-	dnsops "iwx/lib/ops/dns"
-	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 )
@@ -45,15 +42,6 @@ func (r *inspection) reportNetwork() error {
 		}
 	}
 	return nil
-}
-
-// reportZones reports records that disagree with the cluster, and stale secondaries.
-func (r *inspection) reportZones() {
-	found, err := dnsops.Review(r.Ctx, r.Server)
-	if err != nil {
-		r.add(condition.KindZones, "unknown", condition.Unknown, fault.Message(err), "iwx-dns check")
-	}
-	r.Own = slices.Concat(r.Own, dnsops.Conditions(found), dnsops.Secondaries(r.Ctx, r.Server))
 }
 
 // missingAddress says if the quorum IP or the manager's own address has left its interface, and what to do about it.

@@ -21,8 +21,11 @@ const (
 	verifyLate        = 3 * 24 * time.Hour // for the daily verification
 )
 
-// reportFiles reports sites and mailboxes that are missing, and the state of the snapshots.
+// reportFiles reports on the manager the sites and mailboxes that are missing, and the state of the snapshots.
 func (r *inspection) reportFiles() error {
+	if !r.IsManager() {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(r.Ctx, askLimit)
 	defer cancel()
 	if lost, err := snapshot.LostSites(ctx, r.Server); err != nil {

@@ -2,11 +2,11 @@
 // nothing.
 //
 // Inspect collects the conditions of one server, Conditions adds those of the nodes and the balancer, and OverviewOf
-// sums them up in a line for each part of the cluster. Package condition lists their kinds.
+// sums them up in a line for each part of the cluster. Package condition declares their kinds, and checks.go lists
+// where they come from.
 package status
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -26,11 +26,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer"
-	lbclient "iwx/lib/ops/balancer/client"
-	"iwx/lib/ops/node/maintenance"
 	"iwx/lib/ops/setup"
-	"iwx/lib/site"
-	"iwx/lib/site/unit"
 	"iwx/lib/state"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
@@ -67,6 +63,8 @@ type Status struct {
 type inspection struct {
 	*setup.Host
 	Status
+	document converge.Document // this server's profile
+	self     nodestatus.Row    // on a node
 }
 
 // Inspect checks a server that is set up. It reloads server.Config.
@@ -101,9 +99,8 @@ func (r *inspection) addHere(list []condition.Condition) {
 	r.Own = append(r.Own, lists.Map(list, condition.Condition.Here)...)
 }
 
-// collect fills in the status.
-func (r *inspection) collect() error {
-	// The daemon, and the settings that it would start with.
+// reportDaemon reports whether iwx-queued runs and responds.
+func (r *inspection) reportDaemon() {
 	queued := r.QueueDaemon()
 	switch {
 	case !queued.Runs():
@@ -113,20 +110,22 @@ func (r *inspection) collect() error {
 	default:
 		r.add(condition.KindDaemon, "running", condition.OK, "", "")
 	}
+}
+
+// reportSettings reloads the settings, or reports why the daemon would not start with them.
+func (r *inspection) reportSettings() {
 	config, err := conf.Load(r.Ctx, r.Paths.Config)
 	if err == nil {
 		r.Config = config
-	} else {
-		for line := range strings.Lines(fault.Message(err)) {
-			r.add(condition.KindSettings, "invalid", condition.Failed, strings.TrimRight(line, "\n"), fault.HintOf(err))
-		}
+		return
 	}
+	for line := range strings.Lines(fault.Message(err)) {
+		r.add(condition.KindSettings, "invalid", condition.Failed, strings.TrimRight(line, "\n"), fault.HintOf(err))
+	}
+}
 
-	r.reportDisk()
-	r.reportReserve()
-	r.addHeld()
-
-	// The newest backup, and on the manager whether the daily one is overdue.
+// reportBackup finds the newest backup, and reports on the manager if the daily one is overdue.
+func (r *inspection) reportBackup() {
 	list, err := r.Shelf().List(r.Now())
 	if err != nil {
 		r.add(condition.KindBackup, "unknown", condition.Unknown, fault.Message(err), "")
@@ -146,14 +145,10 @@ func (r *inspection) collect() error {
 			r.add(condition.KindBackup, "overdue", condition.Warning, fmt.Sprintf(what, human.Age(since)), hint)
 		}
 	}
+}
 
-	if r.IsManager() {
-		if err := r.reportFiles(); err != nil {
-			return err
-		}
-	}
-
-	// Messages to the administrators.
+// reportAlerts reports the channels that cannot reach the administrators, and the servers that are silenced.
+func (r *inspection) reportAlerts() error {
 	memories, err := r.Store.Alerts(r.Ctx)
 	if err != nil {
 		return err
@@ -163,8 +158,11 @@ func (r *inspection) collect() error {
 		return err
 	}
 	r.Own = slices.Concat(r.Own, alert.Conditions(memories), lists.Map(silences, alert.Silence.Condition))
+	return nil
+}
 
-	// The certificate, the profile and the queue.
+// readCluster reads this server's certificate, its profile and its position in the log, and the status of the nodes.
+func (r *inspection) readCluster() error {
 	if cert, err := r.Keys.Certificate(); err == nil {
 		r.Expires = cert.Leaf.NotAfter
 	}
@@ -172,40 +170,16 @@ func (r *inspection) collect() error {
 	if err != nil {
 		return err
 	}
-	r.Profile = saved.Latest()
-	r.reportExports(saved.Desired.Document)
+	r.Profile, r.document = saved.Latest(), saved.Desired.Document
 	rows, err := nodestatus.Collect(r.Ctx, r.Server)
 	if err != nil {
 		return err
 	}
 	if !r.IsManager() {
-		r.Position, r.Head = min(rows[0].Status.Done, rows[0].Last), rows[0].Last
-		r.askManager(rows[0].Conditions)
-		r.reportStandby()
-		r.addHere(lbclient.SelfTests(r.Ctx, r.Server))
+		r.self = rows[0]
+		r.Position, r.Head = min(r.self.Status.Done, r.self.Last), r.self.Last
 		return nil
 	}
-	r.reportManager()
-	r.reportDatabases()
-	r.reportZones()
-	r.Own = append(r.Own, maintenance.Conditions(r.Ctx, r.Server, rows)...)
-	if err := cmp.Or(r.reportCron(), r.reportNetwork()); err != nil {
-		return err
-	}
-	if err := r.reportFailover(rows); err != nil {
-		return err
-	}
-	own, err := nodestatus.OfManager(r.Ctx, r.Server)
-	if err != nil {
-		return err
-	}
-	var notices site.Report // nodes send theirs with the check of their sites
-	unit.On(r.Root, nil).Report(&notices)
-	r.addHere(append(own, nodestatus.Sites(&notices, true)...))
-	if err := r.suggestBySite(&notices, rows); err != nil {
-		return err
-	}
-	r.Own = append(r.Own, lbclient.SelfTests(r.Ctx, r.Server)...)
 	last, err := r.Store.LastEntry(r.Ctx)
 	r.Position, r.Head, r.Nodes = last, last, rows
 	return err
@@ -244,10 +218,11 @@ func (r *inspection) reportManager() {
 	}
 }
 
-// askManager asks the manager whether it accepts this node, and adds the result and the node's conditions own
+// askManager asks the manager whether it accepts this node, and adds the result and the node's conditions
 // to r. The result replaces the condition of the manager that the daemon has saved. But a saved refusal stays
 // if the manager accepts this request: it accepts a copied server until the original connects.
-func (r *inspection) askManager(own []condition.Condition) {
+func (r *inspection) askManager() {
+	own := r.self.Conditions
 	ctx, cancel := context.WithTimeout(r.Ctx, askLimit)
 	defer cancel()
 	contact, err := r.Store.Contact(r.Ctx)
@@ -299,8 +274,8 @@ func (r *inspection) reportClock(manager time.Time) {
 
 // reportExports reports the shares that a manager exports, and whether the NFS server has them. It
 // also works if the NFS server is down.
-func (r *inspection) reportExports(doc converge.Document) {
-	exports := storage.ExportsOf(doc)
+func (r *inspection) reportExports() {
+	exports := storage.ExportsOf(r.document)
 	if len(exports) == 0 {
 		return
 	}

@@ -339,7 +339,7 @@ func (d *databases) refreshLogins() {
 // reportLogins warns of the sites that still cannot use their database, as the status will.
 func (d *databases) reportLogins() {
 	d.refreshLogins()
-	list, _ := status.DatabaseConditions(d.Ctx, d.Server) // reportDatabases warns of a server that does not answer
+	list, _ := database.Conditions(d.Ctx, d.Server, status.AfterFailover(d.Server)) // reportDatabases warns of a server that does not answer
 	for _, c := range condition.NeedingAttention(list) {
 		d.Warnf("%s", c.Describe(d.Now()))
 		d.Hint(c.Hint)

@@ -10,6 +10,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer/client"
+	mailops "iwx/lib/ops/mail"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
@@ -110,7 +111,11 @@ func (v *statusVerb) Run(c *cli.Context, server *local.Server) error {
 		rows[i].Conditions = append(rows[i].Conditions, client.SelfTestsOf(tests, rows[i].Name)...)
 	}
 	if v.Human() && server.IsManager() && selection.IsZero() {
-		for _, condition := range condition.NeedingAttention(nodestatus.Mail(c, server)) {
+		mail, err := mailops.Conditions(c, server)
+		if err != nil {
+			return err
+		}
+		for _, condition := range condition.NeedingAttention(mail) {
 			c.Warnf("%s", condition.Describe(c.Now()))
 			c.Hint(condition.Hint)
 		}

@@ -12,6 +12,9 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer/client"
+	dnsops "iwx/lib/ops/dns"
+	mailops "iwx/lib/ops/mail"
+	"iwx/lib/ops/sites/certstatus"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
@@ -37,7 +40,7 @@ func look(ctx context.Context, s *local.Server) (v *view, err error) {
 		return nil, err
 	}
 	chosen, err1 := s.Store.Standby(ctx)
-	own, err2 := nodestatus.OfManager(ctx, s)
+	own, err2 := managerConditions(ctx, s)
 	if v.nodes, err = nodestatus.Collect(ctx, s); v.Has(chosen.Node) {
 		v.standby = v.Name(chosen.Node)
 	}
@@ -48,6 +51,24 @@ func look(ctx context.Context, s *local.Server) (v *view, err error) {
 	report, err := v.Ask(ctx)
 	v.services = report.Services
 	return v, err
+}
+
+// managerConditions returns those of the manager's own conditions that can hold up a reboot or an upgrade.
+func managerConditions(ctx context.Context, s *local.Server) ([]condition.Condition, error) {
+	own, err := nodestatus.OfManager(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	certificates, err := certstatus.Conditions(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	signatures, err := dnsops.SigningConditions(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	mail, err := mailops.Conditions(ctx, s)
+	return slices.Concat(own, certificates, signatures, mail), err
 }
 
 func (v *view) node(name string) *nodestatus.Row {

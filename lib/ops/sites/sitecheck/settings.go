@@ -11,8 +11,8 @@ import (
 	"iwx/lib/condition"
 	"iwx/lib/dns"
 	"iwx/lib/local"
-	"iwx/lib/nodestatus"
 	dnsops "iwx/lib/ops/dns"
+	"iwx/lib/ops/sites/certstatus"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/site"
 	"iwx/lib/site/phpfpm/sessions"
@@ -32,7 +32,7 @@ func (a *Answer) AddSettings(ctx context.Context, server *local.Server, domain s
 	if err != nil {
 		return err
 	}
-	certificates, err := nodestatus.SiteCertificates(ctx, server, domain)
+	certificates, err := certstatus.ConditionsOf(ctx, server, domain)
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (a *Answer) AddSettings(ctx context.Context, server *local.Server, domain s
 	}
 	records = lists.Filter(records, func(f dns.Finding) bool { return f.Kind == dns.Pinned })
 	rules, err := checkRules(ctx, server, domain)
-	a.settings = slices.Concat(templates, certificates, strays, dnsops.Conditions(records), rules)
+	a.settings = slices.Concat(templates, certificates, strays, dnsops.FindingConditions(records), rules)
 	return err
 }
 

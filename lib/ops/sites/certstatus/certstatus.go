@@ -1,4 +1,6 @@
-package nodestatus
+// Package certstatus has the conditions of the sites' certificates. It reads only the state, so that iwx-node can use it
+// without the drivers that package sitehost imports.
+package certstatus
 
 import (
 	"cmp"
@@ -8,13 +10,19 @@ import (
 
 	"iwx/lib/condition"
 	"iwx/lib/local"
+	"iwx/lib/nodestatus"
 	"iwx/lib/site"
 	"iwx/lib/state"
 )
 
-// SiteCertificates returns a condition for each site whose certificate is missing, expires soon, or fails
+// Conditions is ConditionsOf for all sites.
+func Conditions(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
+	return ConditionsOf(ctx, server, "")
+}
+
+// ConditionsOf returns a condition for each site whose certificate is missing, expires soon, or fails
 // to renew. Call it on the manager. If domain is not "", it checks only that site.
-func SiteCertificates(ctx context.Context, server *local.Server, domain string) (list []condition.Condition, err error) {
+func ConditionsOf(ctx context.Context, server *local.Server, domain string) (list []condition.Condition, err error) {
 	rows, err := server.Store.SecureSites(ctx)
 	if err != nil {
 		return nil, err
@@ -74,7 +82,7 @@ func siteCertificate(s *site.Site, try state.ACMECertificate, have installed, no
 		one.State, one.Detail = "untrusted", "the certificate is from "+try.Issuer+", which browsers do not trust"
 	case s.Challenges != "" && len(have.lacks) > 0 && try.Failures > 0:
 		one.State, one.Detail = "incomplete", "the certificate does not cover "+site.Few(have.lacks)
-	case expires.Sub(now) < RenewSoon:
+	case expires.Sub(now) < nodestatus.RenewSoon:
 		one.Detail = "the certificate expires on " + expires.UTC().Format(time.DateOnly)
 	case s.Challenges != "" && (try.Failures >= manyFailures || try.Failures > 0 && next.Sub(now) > longPause):
 		one.State, one.Detail = "not renewed", "the certificate expires on "+expires.UTC().Format(time.DateOnly)

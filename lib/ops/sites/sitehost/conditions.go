@@ -1,0 +1,82 @@
+package sitehost
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"iwx/lib/condition"
+	"iwx/lib/lb"
+	"iwx/lib/local"
+	"iwx/lib/nodestatus"
+	"iwx/lib/site"
+	"iwx/lib/site/crontab"
+	"iwx/lib/site/job"
+	"iwx/lib/site/unit"
+	"iwx/lib/state"
+)
+
+// CronConditions warns if sites have cron jobs that no server runs. While the manager's cron(8) is running, a lease that
+// has expired is only moving, since the manager takes it when no node can. cron reads nothing below --root.
+func CronConditions(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
+	if server.Sandboxed() || (crontab.Cron{Paths: server.Paths}).Runs() || job.ReadLease(server.JobServer).Until > 0 {
+		return nil, nil
+	}
+	sites, err := server.Store.SitesWithJobs(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(sites, func(s state.SiteHere) bool { return !s.Spec.Suspended && !s.Spec.Deleted }) {
+		return nil, nil
+	}
+	return []condition.Condition{{
+		Kind: condition.KindCron, State: "not running", Severity: condition.Warning,
+		Detail: "no server runs the sites' cron jobs",
+		Hint:   "install and start cron on all servers: iwx-cluster-setup enable web",
+	}}, nil
+}
+
+// UnitConditions returns what has recently gone wrong with the programs that the manager runs for sites. The nodes send
+// the same with the check of their sites.
+func UnitConditions(_ context.Context, server *local.Server) ([]condition.Condition, error) {
+	return nodestatus.Sites(ownNotices(server), true), nil
+}
+
+func ownNotices(server *local.Server) *site.Report {
+	var notices site.Report
+	unit.On(server.Root, nil).Report(&notices)
+	return &notices
+}
+
+// MemoryConditions advises the scheduler "site" if the manager or some of the nodes lack the memory to run all sites.
+func MemoryConditions(ctx context.Context, server *local.Server, nodes []nodestatus.Row) ([]condition.Condition, error) {
+	var crowded []string
+	if ownNotices(server).Evicting {
+		crowded = append(crowded, server.Identity.Name)
+	}
+	for i := range nodes {
+		if report := nodes[i].Status.Sites; report != nil && report.Evicting {
+			crowded = append(crowded, nodes[i].Name)
+		}
+	}
+	if crowded == nil || len(nodes) == 0 {
+		return nil, nil
+	}
+	setup, err := server.Store.Balancing(ctx)
+	if err != nil {
+		return nil, err
+	}
+	spreadsSites := func(p lb.Policy) bool { return p.Check.Kind.Web() && p.Scheduler != lb.BySite }
+	if !slices.ContainsFunc(setup.Policies, spreadsSites) {
+		return nil, nil
+	}
+	command := "iwx-lb edit web --scheduler site"
+	if setup.Engine != "haproxy" {
+		command = "iwx-lb engine haproxy; " + command
+	}
+	return []condition.Condition{{
+		Kind: condition.KindSites, State: "short of memory", Advice: true,
+		Detail: "sites keep being stopped for lack of memory on " + strings.Join(crowded, ", ") +
+			"; to run each site on one server instead of all: " + command,
+	}}, nil
+}
