@@ -9,6 +9,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	sited "iwx/lib/site/running"
 	"iwx/lib/site/unit"
 )
 
@@ -22,7 +23,7 @@ func cache(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	defer log.Close()
 	showLog(ts, log.Name())
-	cmd := exec.Command(filepath.Join(ts.Getenv("TOOLS"), unit.Daemon), "--root", root, "--cache")
+	cmd := exec.Command(filepath.Join(ts.Getenv("TOOLS"), sited.Daemon), "--root", root, "--cache")
 	cmd.Dir, cmd.Stdout, cmd.Stderr = root, log, log
 	cmd.Env, cmd.SysProcAttr = []string{"PATH=" + ts.Getenv("PATH")}, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	ts.Check(cmd.Start())

@@ -15,7 +15,7 @@ import (
 	"iwx/lib/lb/pulse"
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer/control"
-	"iwx/lib/site/unit"
+	"iwx/lib/site/running"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
@@ -47,7 +47,7 @@ func NodePulse(s *local.Server, keeper *converge.Keeper, manager *api.Client, in
 		},
 		Broken:  func() map[string]string { return whyBroken(s.Root) },
 		Drained: endpoint.Files(s.Health).Drained,
-		Busy:    unit.On(s.Root, nil).BusySites,
+		Busy:    running.On(s.Root).BusySites,
 		Report: func(ctx context.Context, p health.Pulse) error {
 			answer, err := manager.Pulse(ctx, &cluster.PulseRequest{Instance: instance, Pulse: p})
 			if err == nil {

@@ -10,7 +10,7 @@ import (
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/health"
 	"iwx/lib/lb/pulse"
-	"iwx/lib/site/unit"
+	"iwx/lib/site/running"
 )
 
 // staleAfter is how long a pulse is valid: more than three times the interval between two of them.
@@ -92,7 +92,7 @@ func (b *balancer) ownPulse(ctx context.Context) error {
 		},
 		Broken:   func() map[string]string { return whyBroken(b.Root) },
 		Drained:  endpoint.Files(b.Health).Drained,
-		Busy:     unit.On(b.Root, nil).BusySites,
+		Busy:     running.On(b.Root).BusySites,
 		SelfTest: func() *health.SelfTest { return pulse.SavedSelfTest(b.Paths) },
 		Report: func(_ context.Context, p health.Pulse) error {
 			pulse.SaveVerdict(b.Paths, b.ReceivePulse(lb.ManagerID, p))

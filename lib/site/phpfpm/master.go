@@ -8,13 +8,17 @@ import (
 	"strconv"
 	"strings"
 
+	"iwx/lib/site/phpinstall"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
-// Server is PHP-FPM in one version.
-type Server struct {
-	Version string // "8.2"
-	Root    string // "" for the server itself; else its files are below it
+// Server is an installed version of PHP-FPM, with the methods that configure and run it.
+type Server struct{ phpinstall.FPM }
+
+// Find returns the installed versions, the newest first.
+func Find(root string) []*Server {
+	return lists.Map(phpinstall.Find(root), func(fpm *phpinstall.FPM) *Server { return &Server{*fpm} })
 }
 
 // Running returns the PHP-FPM that runs the sites of a version: that one, or else the next newer one.
@@ -28,14 +32,14 @@ func (s *Server) Command(config string, cache Cache) []string {
 	if cache.Off {
 		scripts = ""
 	}
-	return []string{s.program(), "--nodaemonize", "--force-stderr", "--fpm-config", config, "-d", "opcache.file_cache=" + scripts, "-d", "opcache.lockfile_path=" + cache.Dir}
+	return []string{s.Program(), "--nodaemonize", "--force-stderr", "--fpm-config", config, "-d", "opcache.file_cache=" + scripts, "-d", "opcache.lockfile_path=" + cache.Dir}
 }
 
 // Files returns the paths that change when PHP or an extension is installed or configured.
 func (s *Server) Files() []string {
-	extensions := s.belowRoot(s.layout().Extensions)
+	extensions := s.BelowRoot(s.Layout().Extensions)
 	settings, _ := filepath.Glob(filepath.Join(extensions, "*.ini"))
-	return append(settings, s.program(), extensions, filepath.Join(filepath.Dir(extensions), "php.ini"))
+	return append(settings, s.Program(), extensions, filepath.Join(filepath.Dir(extensions), "php.ini"))
 }
 
 // OwnMaster turns a rendered pool into the configuration of a master that runs as the site's user and inherits the
@@ -77,7 +81,7 @@ func MasterFlags(pool string) (flags string) {
 }
 
 // CLI returns the path of this version's php(1), which may not be installed.
-func (s *Server) CLI() string { return s.belowRoot(s.layout().CLI) }
+func (s *Server) CLI() string { return s.BelowRoot(s.Layout().CLI) }
 
 var poolSetting = input.Pattern(`(?m)^php_(?:admin_)?value\[(.+?)\]( = .*\n)`)
 

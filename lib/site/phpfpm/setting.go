@@ -33,7 +33,7 @@ func iniValue(name, value string) string {
 // checkPerDirectory fails unless PHP, with the extensions of its FPM, would accept a setting in .user.ini.
 func (s *Server) checkPerDirectory(ctx context.Context, name string) error {
 	const script = `$s = ini_get_all()[$argv[1]] ?? null; echo $s ? ($s["access"] & INI_PERDIR ? "permitted" : "system") : "unknown";`
-	cmd, extensions := command.Clean(ctx, s.CLI(), "-r", script, "--", name), s.belowRoot(s.layout().Extensions)
+	cmd, extensions := command.Clean(ctx, s.CLI(), "-r", script, "--", name), s.BelowRoot(s.Layout().Extensions)
 	cmd.Env = append(cmd.Env, "PHP_INI_SCAN_DIR="+extensions, "PHPRC="+filepath.Dir(extensions))
 	switch out, err := cmd.Output(); {
 	case err != nil:
@@ -51,7 +51,7 @@ func (s *Server) checkPerDirectory(ctx context.Context, name string) error {
 // looks for a warning: in a pool, PHP would silently use the default instead.
 func (s *Server) CheckSetting(ctx context.Context, setting string) error {
 	const limit = 20 * time.Second
-	ctx, cancel := fault.WithTimeout(ctx, limit, filepath.Base(s.program()))
+	ctx, cancel := fault.WithTimeout(ctx, limit, filepath.Base(s.Program()))
 	defer cancel()
 	name, value, _ := strings.Cut(setting, "=")
 	if site.PHPForm(name) == "" {
@@ -59,7 +59,7 @@ func (s *Server) CheckSetting(ctx context.Context, setting string) error {
 			return err
 		}
 	}
-	out, err := command.New(ctx, s.program(), "-n", "-d", "display_errors=1", "-d", "html_errors=0", "-d", name+"="+iniValue(name, value), "-i").CombinedOutput()
+	out, err := command.New(ctx, s.Program(), "-n", "-d", "display_errors=1", "-d", "html_errors=0", "-d", name+"="+iniValue(name, value), "-i").CombinedOutput()
 	if err != nil {
 		return fault.ExplainTimeout(ctx, err)
 	}

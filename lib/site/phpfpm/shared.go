@@ -10,9 +10,9 @@ import (
 	"syscall"
 	"time"
 
+	"iwx/lib/site/phpinstall"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
-	"iwx/lib/sys/process"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
@@ -20,18 +20,14 @@ import (
 // Version 0.1 ran all sites as pools of the distribution's PHP-FPM. After an upgrade each stays there until it is
 // applied again. This file finds and removes those pools.
 
-// sharedPool returns the path of a site's pool.
-func (s *Server) sharedPool(domain string) string {
-	return filepath.Join(s.pools(), "iwx-"+domain+".conf")
-}
-
 // SharedPools returns the PHP-FPM that still has a pool for a site, by domain.
 func SharedPools(root string) map[string]*Server {
 	pools := map[string]*Server{}
-	for _, s := range withPools(root) {
-		files, _ := filepath.Glob(s.sharedPool("*"))
+	for _, s := range phpinstall.WithPools(root) {
+		server := &Server{*s}
+		files, _ := filepath.Glob(s.SharedPool("*"))
 		for _, file := range files {
-			pools[strings.TrimSuffix(strings.TrimPrefix(filepath.Base(file), "iwx-"), ".conf")] = s
+			pools[strings.TrimSuffix(strings.TrimPrefix(filepath.Base(file), "iwx-"), ".conf")] = server
 		}
 	}
 	return pools
@@ -42,33 +38,17 @@ func (s *Server) IsInstalled() bool {
 	return slices.ContainsFunc(Find(s.Root), func(other *Server) bool { return other.Version == s.Version })
 }
 
-// WhyStopped returns a message if an installed PHP-FPM still has pools of sites and does not run, else "".
-func WhyStopped(root string) string {
-	for _, s := range Find(root) {
-		if files, _ := filepath.Glob(s.sharedPool("*")); files == nil {
-			continue
-		}
-		for tries := 0; s.pid() == 0; tries++ { // at a reload, the pid file is missing for a moment
-			if tries == 10 {
-				return s.Service() + " is not running"
-			}
-			time.Sleep(10 * time.Millisecond)
-		}
-	}
-	return ""
-}
-
 // RemoveSharedPools removes the pools of the domains, and reloads their PHP-FPM. It stops one that has no pool
 // left, since it could not run. Repeating it is safe.
 func RemoveSharedPools(ctx context.Context, root string, domains []string) (err error) {
-	for _, s := range withPools(root) {
+	for _, s := range phpinstall.WithPools(root) {
 		var files []string
 		sockets := map[string]bool{}
 		for _, domain := range domains {
-			if text, failed := os.ReadFile(s.sharedPool(domain)); failed == nil {
+			if text, failed := os.ReadFile(s.SharedPool(domain)); failed == nil {
 				_, rest, _ := strings.Cut(string(text), "\nlisten = \"")
 				socket, _, _ := strings.Cut(rest, `"`)
-				files, sockets[socket] = append(files, s.sharedPool(domain)), true
+				files, sockets[socket] = append(files, s.SharedPool(domain)), true
 			}
 		}
 		if files == nil {
@@ -78,11 +58,11 @@ func RemoveSharedPools(ctx context.Context, root string, domains []string) (err 
 		for _, file := range files {
 			err = errors.Join(err, atomicfile.Remove(file))
 		}
-		if left, _ := filepath.Glob(s.sharedPool("*")); left == nil { // the drop-in restarted it after a crash
-			err = errors.Join(err, atomicfile.Remove(s.belowRoot("etc/systemd/system/"+s.Service()+".service.d/iwx.conf")))
+		if left, _ := filepath.Glob(s.SharedPool("*")); left == nil { // the drop-in restarted it after a crash
+			err = errors.Join(err, atomicfile.Remove(s.BelowRoot("etc/systemd/system/"+s.Service()+".service.d/iwx.conf")))
 		}
-		others, _ := filepath.Glob(filepath.Join(s.pools(), "*.conf"))
-		switch pid := s.pid(); {
+		others, _ := filepath.Glob(filepath.Join(s.Pools(), "*.conf"))
+		switch pid := s.PID(); {
 		case pid == 0:
 		case others != nil:
 			err = errors.Join(err, syscall.Kill(pid, syscall.SIGUSR2))
@@ -107,13 +87,4 @@ func awaitIdle(ctx context.Context, sockets map[string]bool) {
 		}
 		return true, err
 	})
-}
-
-// pid returns the process id of the server, 0 if it does not run.
-func (s *Server) pid() int {
-	pid, _ := host.ReadPID(s.pidFile())
-	if found, err := process.Get(pid); pid == 0 || err != nil || found.State == 'Z' || !strings.HasPrefix(found.Name, "php-fpm") {
-		return 0
-	}
-	return pid
 }

@@ -1,46 +1,24 @@
 package phpfpm
 
 import (
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"iwx/lib/site"
+	"iwx/lib/site/phpinstall"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
 
-// Find returns the installed versions, the newest first.
-func Find(root string) (list []*Server) {
-	root = host.At(root).Root
-	for _, s := range withPools(root) {
-		if _, err := exec.LookPath(s.program()); err == nil && site.CheckPHP(s.Version) == nil {
-			list = append(list, s)
-		}
-	}
-	slices.SortFunc(list, func(a, b *Server) int { return slices.Compare(versionNumbers(b.Version), versionNumbers(a.Version)) })
-	return list
-}
-
 // Newest returns the newest of the versions, "" for none.
 func Newest(versions []string) (newest string) {
 	for _, version := range versions {
-		if newest == "" || slices.Compare(versionNumbers(version), versionNumbers(newest)) > 0 {
+		if newest == "" || slices.Compare(phpinstall.VersionNumbers(version), phpinstall.VersionNumbers(newest)) > 0 {
 			newest = version
 		}
 	}
 	return newest
-}
-
-// versionNumbers returns {8, 2} for "8.2".
-func versionNumbers(version string) (list []int) {
-	for part := range strings.SplitSeq(version, ".") {
-		n, _ := strconv.Atoi(part)
-		list = append(list, n)
-	}
-	return list
 }
 
 // Has reports whether a server with the installed parts can run a site that needs a part, such as "8.2" or
@@ -55,9 +33,9 @@ func Has(installed []string, part string) bool {
 // newer one with the same major number. If there is none, it returns version. installed is the result of
 // Installed.
 func versionFor(installed []string, version string) string {
-	closest, want := version, versionNumbers(version)
+	closest, want := version, phpinstall.VersionNumbers(version)
 	for _, other := range installed { // the newest first
-		if n := versionNumbers(other); !strings.Contains(other, "-") && n[0] == want[0] && slices.Compare(n, want) >= 0 {
+		if n := phpinstall.VersionNumbers(other); !strings.Contains(other, "-") && n[0] == want[0] && slices.Compare(n, want) >= 0 {
 			closest = other
 		}
 	}
@@ -85,7 +63,7 @@ func Installed(root string) (parts []string) {
 	for _, s := range Find(root) {
 		parts = append(parts, s.Version)
 		for _, name := range extensions() {
-			if files, _ := filepath.Glob(filepath.Join(s.belowRoot(s.layout().Extensions), "*-"+name+".ini")); files != nil {
+			if files, _ := filepath.Glob(filepath.Join(s.BelowRoot(s.Layout().Extensions), "*-"+name+".ini")); files != nil {
 				parts = append(parts, s.Version+"-"+name)
 			}
 		}
@@ -132,7 +110,7 @@ func CheckInstalled(installed []string, spec *site.Spec) error {
 func Missing(part string) error {
 	version, extension, _ := strings.Cut(part, "-")
 	name := strings.TrimSpace("PHP-FPM " + version)
-	paths := (&Server{Version: version}).layout()
+	paths := (&phpinstall.FPM{Version: version}).Layout()
 	err, install := fault.New(fault.Failed, "%s is not installed", name), paths.Package
 	if extension != "" {
 		err, install = fault.New(fault.Failed, "%s is missing the %s extension, which stores the sessions", name, extension), paths.Extension+extension

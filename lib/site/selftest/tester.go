@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"iwx/lib/lb/health"
+	"iwx/lib/site/running"
 	"iwx/lib/site/siteitem"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
@@ -177,7 +178,7 @@ func (r *round) web(spec siteitem.SelfTest) {
 	}) {
 		return
 	}
-	if !r.step(unit.Daemon, func(ctx context.Context) error { return r.putUnit(ctx, spec.Dir) }) || r.unit == nil {
+	if !r.step(running.Daemon, func(ctx context.Context) error { return r.putUnit(ctx, spec.Dir) }) || r.unit == nil {
 		return
 	}
 	working := ""

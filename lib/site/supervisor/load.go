@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"iwx/lib/site/running"
 	"iwx/lib/site/unit"
 )
 
@@ -25,7 +26,7 @@ type pressure struct {
 	stops   []time.Time
 }
 
-// noteBusy updates what unit.Units.BusySites returns, given the services with waiting requests.
+// noteBusy updates what running.Server.BusySites returns, given the services with waiting requests.
 func (s *Supervisor) noteBusy(queues map[*service]*backlog) {
 	p, now := &s.pressure, s.Now()
 	maps.DeleteFunc(p.full, func(_ string, at time.Time) bool { return now.Sub(at) > spreadFor })
@@ -40,7 +41,7 @@ func (s *Supervisor) noteBusy(queues map[*service]*backlog) {
 	}
 	if !maps.Equal(busy, p.noted) || len(busy) > 0 && now.Sub(p.notedAt) >= time.Second {
 		text, _ := json.Marshal(busy)
-		_ = s.Note(unit.Notice{Kind: unit.Busy, Text: string(text)}) // It is written again in a second.
+		_ = s.Note(unit.Notice{Kind: running.Busy, Text: string(text)}) // It is written again in a second.
 		p.noted, p.notedAt = busy, now
 	}
 }

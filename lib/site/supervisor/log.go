@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"iwx/lib/site/running"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/panics"
@@ -98,7 +99,7 @@ func (s *Supervisor) pipe(site *unit.Site, svc *unit.Service) (output *os.File, 
 			if svc.Own != nil && errorLine().MatchString(text) {
 				trace = 30
 				last.Store(text)
-			} else if trace <= 0 && text != "" && !strings.HasSuffix(text, "FPM initialization failed") && !strings.HasPrefix(text, unit.Daemon+":") && !strings.HasPrefix(text, "[core:notice]") {
+			} else if trace <= 0 && text != "" && !strings.HasSuffix(text, "FPM initialization failed") && !strings.HasPrefix(text, running.Daemon+":") && !strings.HasPrefix(text, "[core:notice]") {
 				last.Store(text)
 			}
 			account, cost, allowance := thisRun, 1, linesPerMinute

@@ -21,6 +21,7 @@ import (
 	"iwx/lib/site/localhost"
 	"iwx/lib/site/locks"
 	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/running"
 	"iwx/lib/site/sandbox"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
@@ -411,7 +412,7 @@ func TryApache(root, dir string, f vhost.Fields, uid uint32, listener *os.File) 
 	if err != nil {
 		return nil, err
 	}
-	s := &Supervisor{Units: unit.On(root, nil), Relay: filepath.Join(libexec, unit.Daemon), trial: true}
+	s := &Supervisor{Units: unit.On(root, nil), Relay: filepath.Join(libexec, running.Daemon), trial: true}
 	s.SiteRun, s.SiteScratch = dir, filepath.Join(dir, "scratch")
 	config, err := unit.ApacheConfig(s.Paths, f, "", 0)
 	if err = errors.Join(err, os.Mkdir(s.SiteScratch, 0o711)); err != nil {

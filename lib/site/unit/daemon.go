@@ -2,35 +2,27 @@ package unit
 
 import (
 	"context"
-	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"syscall"
 	"time"
 
+	"iwx/lib/site/running"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
-	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
-
-// Daemon is the name of the program, and of its systemd unit.
-const Daemon = "iwx-sited"
-
-// ControlSocket is where root sends the daemon a JSON list of domains to load again. The answer is a JSON string
-// with the error, empty on success.
-func (u Units) ControlSocket() string { return filepath.Join(u.SiteRun, "control") }
 
 // loadLimit is how long the daemon may take to load units: thousands of sites on a busy server.
 const loadLimit = 3 * time.Minute
 
 // load has the daemon load the units of the domains, and starts it if needed.
 func (u Units) load(ctx context.Context, domains []string) error {
-	ctx, cancel := fault.WithTimeout(ctx, loadLimit, "waiting for "+Daemon)
+	ctx, cancel := fault.WithTimeout(ctx, loadLimit, "waiting for "+running.Daemon)
 	defer cancel()
 	// The queue ends all processes of a command with it. So where systemd cannot start the daemon, iwx-queued does.
 	if took := wait.Stopwatch(); !u.HasSystemd() && daemon.Alive(u.Reloads) {
@@ -48,23 +40,9 @@ func (u Units) load(ctx context.Context, domains []string) error {
 		return err == nil, nil // It closes the connection if it restarts meanwhile.
 	})
 	if err == nil && answer != "" {
-		err = fault.New(fault.Failed, "%s: %s", Daemon, answer)
+		err = fault.New(fault.Failed, "%s: %s", running.Daemon, answer)
 	}
 	return fault.ExplainTimeout(ctx, err)
-}
-
-// DaemonRuns reports whether the daemon listens.
-func (u Units) DaemonRuns() bool {
-	err := sockets.TryDial(context.Background(), "unix", u.ControlSocket(), 0)
-	return err == nil || errors.Is(err, syscall.EAGAIN)
-}
-
-// WhyStopped returns a message if sites need the daemon and it does not run, else "".
-func (u Units) WhyStopped() string {
-	if u.DaemonRuns() || u.Domains() == nil {
-		return ""
-	}
-	return Daemon + " is not running"
 }
 
 // StartDaemon starts the daemon unless it runs, and waits until it listens. With systemd, it also enables it.
@@ -73,7 +51,7 @@ func (u Units) StartDaemon(ctx context.Context) error {
 		return nil
 	}
 	if u.HasSystemd() {
-		return systemd.KeepRunning(ctx, Daemon+".service")
+		return systemd.KeepRunning(ctx, running.Daemon+".service")
 	}
 	libexec, err := host.LibexecDir()
 	if err != nil {
@@ -87,7 +65,7 @@ func (u Units) StartDaemon(ctx context.Context) error {
 		return err
 	}
 	defer log.Close()
-	cmd := exec.Command(filepath.Join(libexec, Daemon), "--root", filepath.Join("/", u.Root))
+	cmd := exec.Command(filepath.Join(libexec, running.Daemon), "--root", filepath.Join("/", u.Root))
 	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = "/", log, log, &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		return err
@@ -99,7 +77,7 @@ func (u Units) StartDaemon(ctx context.Context) error {
 			if cmd.ProcessState.ExitCode() == int(fault.Busy) { // another one was faster
 				return true, nil
 			}
-			return false, fault.Hint(fault.New(fault.Failed, "%s exited: %v", Daemon, err), "tail %s", u.SiteLog)
+			return false, fault.Hint(fault.New(fault.Failed, "%s exited: %v", running.Daemon, err), "tail %s", u.SiteLog)
 		default:
 			return u.DaemonRuns(), nil
 		}

@@ -2,7 +2,6 @@ package unit
 
 import (
 	"context"
-	"encoding/json"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,13 +10,6 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/sys/wait"
 )
-
-// BusySites returns the domains of the sites whose requests have recently waited for a worker: true for those
-// that still do.
-func (u Units) BusySites() (busy map[string]bool) {
-	_ = json.Unmarshal([]byte(u.Noted(Busy, "", 5*time.Second)), &busy) // The daemon renews it every second while there are any.
-	return busy
-}
 
 // RunMark returns the file that exists while a service runs.
 func (u Units) RunMark(service string) string { return filepath.Join(u.SiteRun, "started", service) }

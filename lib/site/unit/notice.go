@@ -30,52 +30,39 @@ const (
 	OfProgram  = "program." // begins the kinds about a site's own programs, so that one cannot hide another
 	NotStarted = "start"    // the last start of the web application has failed
 
-	// These are about the whole server, and have no domain.
-	Busy     = "busy"     // see BusySites
+	// This one is about the whole server, and has no domain.
 	Evicting = "evicting" // see site.Report
 )
 
 // NoticeLasts is how long a notice is reported after the last time that it applied.
 const NoticeLasts = 10 * time.Minute
 
-func (u Units) notices() string { return filepath.Join(u.SiteRun, "notices") }
-
 // Note records a notice, in place of the site's previous one of that kind.
 func (u Units) Note(n Notice) error {
-	if err := os.MkdirAll(u.notices(), 0o700); err != nil {
+	if err := os.MkdirAll(u.NoticeDir(), 0o700); err != nil {
 		return err
 	}
-	return atomicfile.Write(filepath.Join(u.notices(), n.Kind+"_"+n.Domain), []byte(n.Text), 0o600)
+	return atomicfile.Write(filepath.Join(u.NoticeDir(), n.Kind+"_"+n.Domain), []byte(n.Text), 0o600)
 }
 
 // ClearNotice removes the notices of a site whose kind matches a pattern.
 func (u Units) ClearNotice(kind, domain string) {
-	paths, _ := filepath.Glob(filepath.Join(u.notices(), kind+"_"+domain)) // A domain has no special characters.
+	paths, _ := filepath.Glob(filepath.Join(u.NoticeDir(), kind+"_"+domain)) // A domain has no special characters.
 	for _, path := range paths {
 		_ = os.Remove(path) // otherwise it expires
 	}
 }
 
-// Noted returns the text of a site's notice of one kind, or "" unless that is recent.
-func (u Units) Noted(kind, domain string, within time.Duration) string {
-	path := filepath.Join(u.notices(), kind+"_"+domain)
-	if info, err := os.Stat(path); err != nil || wait.FileAge(info.ModTime()) > within {
-		return ""
-	}
-	text, _ := atomicfile.ReadText(path)
-	return text
-}
-
 // Notices returns the current notices, by kind and domain.
 func (u Units) Notices() (list []Notice) {
-	entries, _ := os.ReadDir(u.notices()) // without it, there are none
+	entries, _ := os.ReadDir(u.NoticeDir()) // without it, there are none
 	for _, e := range entries {
 		kind, domain, _ := strings.Cut(e.Name(), "_")
 		info, err := e.Info()
 		if err != nil || strings.HasPrefix(kind, ".") || domain == "" || domain == SelfTest || wait.FileAge(info.ModTime()) > NoticeLasts {
 			continue
 		}
-		if text, err := os.ReadFile(filepath.Join(u.notices(), e.Name())); err == nil {
+		if text, err := os.ReadFile(filepath.Join(u.NoticeDir(), e.Name())); err == nil {
 			list = append(list, Notice{kind, domain, string(text) + ", most recently at " + info.ModTime().UTC().Format("15:04 UTC")})
 		}
 	}

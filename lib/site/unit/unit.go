@@ -20,10 +20,10 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/localhost"
 	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/running"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 )
 
@@ -122,13 +122,13 @@ func (s *Service) Program() string {
 
 // Units are the units of one server.
 type Units struct {
-	host.Paths
+	running.Server
 	WebUser uint32 // UID of the shared web server's workers
 }
 
 // On returns the units of a server whose sites are served by web, which may be nil.
 func On(root string, web *vhost.Server) Units {
-	u := Units{Paths: host.At(root)}
+	u := Units{Server: running.On(root)}
 	if web != nil {
 		uid, _ := web.User() // without the user, the web server does not start
 		u.WebUser = uint32(uid)
@@ -207,17 +207,6 @@ func (u Units) Read(domain string) (s *Site, err error) {
 		return nil, fault.Errorf("%s: %w", u.File(domain), err)
 	}
 	return s, nil
-}
-
-// Domains returns the domains of the stored units.
-func (u Units) Domains() (domains []string) {
-	names, _ := site.FileNames(u.SiteUnits) // without the directory, there are none
-	for _, name := range names {
-		if domain, is := strings.CutSuffix(name, ".json"); is && name[0] != '.' {
-			domains = append(domains, domain)
-		}
-	}
-	return domains
 }
 
 // Unknown returns the domains that have a unit or a pool in a shared PHP-FPM, and are not known.

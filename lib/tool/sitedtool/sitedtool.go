@@ -18,6 +18,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/locks"
 	"iwx/lib/site/pagecache"
+	"iwx/lib/site/running"
 	"iwx/lib/site/sandbox"
 	"iwx/lib/site/supervisor"
 	"iwx/lib/site/unit"
@@ -33,7 +34,7 @@ import (
 // Tool returns iwx-sited.
 func Tool() cli.Tool {
 	return cli.Tool{
-		Name:    unit.Daemon,
+		Name:    running.Daemon,
 		Summary: "start the programs of sites on demand",
 		Grammar: func() any { return &grammar{} },
 	}
@@ -89,7 +90,7 @@ func (g *grammar) Run(c *cli.Context) error {
 	if err := os.MkdirAll(s.SiteRun, 0o755); err != nil {
 		return err
 	}
-	lock, err := daemon.Lock(filepath.Join(s.SiteRun, "lock"), unit.Daemon)
+	lock, err := daemon.Lock(filepath.Join(s.SiteRun, "lock"), running.Daemon)
 	if err != nil {
 		return err
 	}

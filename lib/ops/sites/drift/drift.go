@@ -25,6 +25,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/phpinstall"
 	"iwx/lib/site/sftp"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
@@ -116,7 +117,7 @@ func (i *Inspector) inspect(ctx context.Context, r *site.Report, here []state.Si
 	if why := units.WhyUncached(specs); why != "" {
 		r.Add(site.Drift{Description: why, NotFixedBySync: true})
 	}
-	if why := cmp.Or(units.WhyStopped(), phpfpm.WhyStopped(i.Server.Root)); why != "" {
+	if why := cmp.Or(units.WhyStopped(), phpinstall.WhyStopped(i.Server.Root)); why != "" {
 		r.Add(site.Drift{Description: why + ", so sites cannot run PHP: see its log"})
 	}
 	known := func(domain string) bool {
