@@ -40,7 +40,7 @@ func layers() [][]string {
 		// membership
 		{"lib/cluster/prereq", "lib/cluster/pki", "lib/cluster/join", "lib/cluster/failover", "lib/cluster", "lib/cluster/replay", "lib/cluster/channel", "lib/cluster/api"},
 		// checking a server, and copying the manager's data
-		{"lib/cluster/preflight", "lib/cluster/statebackup", "lib/cluster/standby/changes", "lib/cluster/standby", "lib/cluster/standby/mailcopy", "lib/cluster/standby/stranded"},
+		{"lib/cluster/preflight", "lib/cluster/preflight/siteprobes", "lib/cluster/statebackup", "lib/cluster/standby/changes", "lib/cluster/standby", "lib/cluster/standby/mailcopy", "lib/cluster/standby/stranded"},
 		// messages to the administrators
 		{"lib/alert"},
 		// what belongs to an account

@@ -54,74 +54,74 @@ func (b Balance) is(engine string) bool { return b.Setup.Engine == engine && !b.
 func (b Balance) engine(ctx context.Context) Result {
 	switch {
 	case b.Setup.External:
-		return ok("not needed with an external balancer")
+		return OK("not needed with an external balancer")
 	case b.Setup.Engine == "":
-		return fail("iwx-lb engine NAME", "no engine selected")
+		return Fail("iwx-lb engine NAME", "no engine selected")
 	case b.is("haproxy"):
 		s := b.Host
 		s.Paths.Root = "" // the program is the machine's
-		r := s.checkInstalled(host.HAProxy, "usr/sbin/haproxy", "usr/bin/haproxy", "usr/local/sbin/haproxy")
+		r := s.CheckInstalled(host.HAProxy, "usr/sbin/haproxy", "usr/bin/haproxy", "usr/local/sbin/haproxy")
 		if r.Status == prereq.Warn {
 			r.Status = prereq.Fail
 			return r
 		}
 		out, _ := s.Command(ctx, "haproxy", "-v") // the engine reports that it does not start
 		if err := haproxy.CheckVersion(string(out), b.Setup.RoutesBySite()); err != nil {
-			return fail(fault.HintOf(err), "%v", err)
+			return Fail(fault.HintOf(err), "%v", err)
 		}
 		return r
 	}
 	if b.Paths.Sandboxed() {
-		return fail("iwx-lb engine haproxy", "the kernel is not checked under an alternate root directory")
+		return Fail("iwx-lb engine haproxy", "the kernel is not checked under an alternate root directory")
 	}
 	if err := b.IPVS(ctx); err != nil {
-		return fail(fault.HintOf(err), "%v", err)
+		return Fail(fault.HintOf(err), "%v", err)
 	}
-	return ok("the kernel supports ipvs")
+	return OK("the kernel supports ipvs")
 }
 
 // schedulers looks for the kernel module of each scheduler in use, which may be built in.
 func (b Balance) schedulers(context.Context) Result {
 	dir := "lib/modules/" + b.Facts.Kernel
-	if !b.is("ipvs") || len(b.Setup.Policies) == 0 || !b.exists(dir) {
-		return skip("nothing to check")
+	if !b.is("ipvs") || len(b.Setup.Policies) == 0 || !b.Exists(dir) {
+		return Skip("nothing to check")
 	}
 	builtin := b.readFile(dir + "/modules.builtin")
 	var missing []string
 	for i := range b.Setup.Policies {
 		module := "ip_vs_" + b.Setup.Policies[i].Scheduler
-		if !slices.Contains(missing, module) && !strings.Contains(builtin, "/"+module+".ko") && !b.exists(dir+"/kernel/net/netfilter/ipvs/"+module+".ko*") {
+		if !slices.Contains(missing, module) && !strings.Contains(builtin, "/"+module+".ko") && !b.Exists(dir+"/kernel/net/netfilter/ipvs/"+module+".ko*") {
 			missing = append(missing, module)
 		}
 	}
 	if missing != nil {
-		return fail("iwx-lb edit SERVICE --scheduler wlc", "the kernel has no module %s", strings.Join(missing, " "))
+		return Fail("iwx-lb edit SERVICE --scheduler wlc", "the kernel has no module %s", strings.Join(missing, " "))
 	}
-	return ok("the kernel supports all schedulers in use")
+	return OK("the kernel supports all schedulers in use")
 }
 
 // vips checks that the manager holds the virtual IPs.
 func (b Balance) vips(context.Context) Result {
 	switch {
 	case b.Setup.External || b.Paths.Sandboxed():
-		return skip("the manager holds no virtual IPs")
+		return Skip("the manager holds no virtual IPs")
 	case len(b.Setup.VIPs) == 0:
-		return warn("iwx-lb vip add IP", "there is no virtual IP yet")
+		return Warn("iwx-lb vip add IP", "there is no virtual IP yet")
 	}
 	missing := lists.Filter(b.Setup.Addrs(), func(addr netip.Addr) bool {
 		_, held := b.Facts.Find(addr)
 		return !held
 	})
 	if missing != nil {
-		return fail("to see why: iwx-cluster-setup status", "the manager does not hold %s", join(missing))
+		return Fail("to see why: iwx-cluster-setup status", "the manager does not hold %s", join(missing))
 	}
-	return ok("the manager holds %s", human.Count(len(b.Setup.VIPs), "virtual IP", "virtual IPs"))
+	return OK("the manager holds %s", human.Count(len(b.Setup.VIPs), "virtual IP", "virtual IPs"))
 }
 
 // Listeners finds programs that use a port where HAProxy has to listen. The kernel's load balancer needs no port of its own.
 func (b Balance) Listeners(ctx context.Context) Result {
 	if !b.is("haproxy") {
-		return skip("no local service conflicts with %s", balancer(b.Setup))
+		return Skip("no local service conflicts with %s", balancer(b.Setup))
 	}
 	var found []string
 	for i := range b.Setup.Policies {
@@ -144,9 +144,9 @@ func (b Balance) Listeners(ctx context.Context) Result {
 		if !b.SharePorts {
 			remedy += "; or, for ports below 10000: iwx-lb engine haproxy"
 		}
-		return fail(remedy, "%s of a virtual IP, so HAProxy cannot listen there", strings.Join(found, ", "))
+		return Fail(remedy, "%s of a virtual IP, so HAProxy cannot listen there", strings.Join(found, ", "))
 	}
-	return ok("all ports that HAProxy needs are free")
+	return OK("all ports that HAProxy needs are free")
 }
 
 // balancer names what balances, in messages.
@@ -161,7 +161,7 @@ func balancer(s lb.Setup) string {
 // through the manager.
 func (b Balance) forwarding(context.Context) Result {
 	if !b.is("ipvs") || b.Paths.Sandboxed() {
-		return skip("no policy uses nat")
+		return Skip("no policy uses nat")
 	}
 	var off []string
 	for i := range b.Setup.Policies {
@@ -175,14 +175,14 @@ func (b Balance) forwarding(context.Context) Result {
 		}
 	}
 	if off != nil {
-		return fail("the manager's profile sets "+strings.Join(off, " ")+"; to see why it was not applied: iwx-cluster-setup status", "a policy uses nat, but IP forwarding is disabled")
+		return Fail("the manager's profile sets "+strings.Join(off, " ")+"; to see why it was not applied: iwx-cluster-setup status", "a policy uses nat, but IP forwarding is disabled")
 	}
-	return ok("IP forwarding is enabled")
+	return OK("IP forwarding is enabled")
 }
 
 func (b Balance) balancingContainer(ctx context.Context) Result {
 	if b.is("haproxy") || b.Setup.External {
-		return ok("%s also works in a container", balancer(b.Setup))
+		return OK("%s also works in a container", balancer(b.Setup))
 	}
 	return b.container(ctx)
 }
@@ -193,7 +193,7 @@ func (b Balance) balancedFirewall(ctx context.Context) Result {
 	s := b.Host
 	s.Services = lists.Map(b.Setup.Policies, func(p lb.Policy) uint16 { return p.Port })
 	if len(s.Services) == 0 {
-		return skip("no services are being balanced yet")
+		return Skip("no services are being balanced yet")
 	}
 	return s.Firewall(ctx)
 }
@@ -202,9 +202,9 @@ func (b Balance) balancedFirewall(ctx context.Context) Result {
 func (b Balance) proxySELinux(context.Context) Result {
 	switch enforces, module := host.SELinux(b.Sys); {
 	case !b.is("haproxy") || b.Paths.Sandboxed():
-		return skip("SELinux does not apply here")
+		return Skip("SELinux does not apply here")
 	case enforces && !module:
-		return fail(host.InstallPolicy, "SELinux is enforcing without the iwx policy module, so HAProxy cannot reach any server")
+		return Fail(host.InstallPolicy, "SELinux is enforcing without the iwx policy module, so HAProxy cannot reach any server")
 	}
-	return ok("SELinux allows HAProxy to connect")
+	return OK("SELinux allows HAProxy to connect")
 }

@@ -18,9 +18,9 @@ import (
 func (h Host) bans(ctx context.Context) Result {
 	switch {
 	case h.Paths.Sandboxed():
-		return ownRoot()
+		return OwnRoot()
 	case len(h.Checkers) == 0:
-		return skip("no services are checked here yet")
+		return Skip("no services are checked here yet")
 	}
 	found := h.fail2ban(ctx)
 	if crowdsec := h.crowdsec(); found.Status == prereq.Skip || crowdsec.Status == prereq.Warn && found.Status != prereq.Warn {
@@ -34,12 +34,12 @@ var quoted = input.Pattern(`'([^']*)'`)
 
 // fail2ban asks which addresses each jail ignores. Health checks do not connect to ssh.
 func (h Host) fail2ban(ctx context.Context) Result {
-	if !h.exists("usr/bin/fail2ban-client") {
-		return skip("neither fail2ban nor crowdsec is installed")
+	if !h.Exists("usr/bin/fail2ban-client") {
+		return Skip("neither fail2ban nor crowdsec is installed")
 	}
 	out, err := h.Command(ctx, "fail2ban-client", "-d")
 	if err != nil {
-		return warn("fail2ban-client -d", "cannot read the fail2ban configuration: %v", err)
+		return Warn("fail2ban-client -d", "cannot read the fail2ban configuration: %v", err)
 	}
 	ignored := map[string][]string{}
 	var jails []string
@@ -54,17 +54,17 @@ func (h Host) fail2ban(ctx context.Context) Result {
 	}
 	for _, jail := range jails {
 		if missing := h.banned(ignored[jail]); missing != nil {
-			return warn("add this to the [DEFAULT] section of /etc/fail2ban/jail.local: ignoreip = 127.0.0.1/8 ::1 "+join(h.Checkers)+"; then: fail2ban-client reload",
+			return Warn("add this to the [DEFAULT] section of /etc/fail2ban/jail.local: ignoreip = 127.0.0.1/8 ::1 "+join(h.Checkers)+"; then: fail2ban-client reload",
 				"fail2ban may ban the manager (%s): jail %s does not ignore it", join(missing), jail)
 		}
 	}
-	return ok("fail2ban does not ban the manager")
+	return OK("fail2ban does not ban the manager")
 }
 
 // crowdsec looks for the addresses in the whitelists among its parsers.
 func (h Host) crowdsec() Result {
-	if !h.exists("usr/bin/crowdsec") {
-		return skip("neither fail2ban nor crowdsec is installed")
+	if !h.Exists("usr/bin/crowdsec") {
+		return Skip("neither fail2ban nor crowdsec is installed")
 	}
 	var words []string
 	files, _ := filepath.Glob(filepath.Join(h.Sys, "etc/crowdsec/parsers/s02-enrich/*.yaml"))
@@ -75,10 +75,10 @@ func (h Host) crowdsec() Result {
 		}
 	}
 	if missing := h.banned(words); missing != nil {
-		return warn("add it to the ip list of a whitelist in /etc/crowdsec/parsers/s02-enrich, then run: systemctl reload crowdsec",
+		return Warn("add it to the ip list of a whitelist in /etc/crowdsec/parsers/s02-enrich, then run: systemctl reload crowdsec",
 			"crowdsec may ban the manager: no whitelist contains %s", join(missing))
 	}
-	return ok("crowdsec does not ban the manager")
+	return OK("crowdsec does not ban the manager")
 }
 
 // banned returns the manager's addresses that are not among the words, which may be addresses,

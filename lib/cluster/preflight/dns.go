@@ -22,11 +22,11 @@ const dnsPort = 53
 func (h Host) dns(context.Context) Result {
 	switch {
 	case h.Paths.Sandboxed():
-		return ownRoot()
+		return OwnRoot()
 	case h.DNS.Provider == "none":
-		return skip("[dns] provider is none in %s", h.Paths.Config)
+		return Skip("[dns] provider is none in %s", h.Paths.Config)
 	}
-	r := h.checkInstalled(host.BIND, h.Facts.OS.Family().DNS.Config)
+	r := h.CheckInstalled(host.BIND, h.Facts.OS.Family().DNS.Config)
 	leave := fmt.Sprintf("; or disable DNS management: [dns] provider = \"none\" in %s", h.Paths.Config)
 	if r.Status == prereq.Skip {
 		return r
@@ -58,10 +58,10 @@ func (h Host) dns(context.Context) Result {
 						break
 					}
 				}
-				return warn(remedy+leave,
+				return Warn(remedy+leave,
 					"port %d/%s on %s is in use by %s (pid %d), so BIND cannot listen there", dnsPort, transport, at.Addr(), p.Name, p.PID)
 			}
 		}
 	}
-	return ok("BIND is installed, and no other program uses port %d", dnsPort)
+	return OK("BIND is installed, and no other program uses port %d", dnsPort)
 }

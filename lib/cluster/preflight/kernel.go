@@ -18,16 +18,16 @@ import (
 func (h Host) clockSync(context.Context) Result {
 	var t unix.Timex
 	if _, err := unix.Adjtimex(&t); err != nil {
-		return warn(h.syncClock(), "cannot tell whether the clock is synchronised: adjtimex: %v", err)
+		return Warn(h.syncClock(), "cannot tell whether the clock is synchronised: adjtimex: %v", err)
 	}
 	return h.clockResult(t.Status)
 }
 
 func (h Host) clockResult(status int32) Result {
 	if status&unix.STA_UNSYNC != 0 {
-		return warn(h.syncClock(), "the clock is not synchronised")
+		return Warn(h.syncClock(), "the clock is not synchronised")
 	}
-	return ok("the clock is synchronised")
+	return OK("the clock is synchronised")
 }
 
 // syncClock returns the command that synchronises the clock. timedatectl
@@ -47,7 +47,7 @@ func (h Host) syncClock() string {
 		{bin("ntpd"), host.NTPD, "ntpq -p"},
 		{[]string{"usr/lib/systemd/systemd-timesyncd", "lib/systemd/systemd-timesyncd"}, host.Timesyncd, "journalctl -u systemd-timesyncd"},
 	} {
-		if !h.exists(d.files...) {
+		if !h.Exists(d.files...) {
 			continue
 		}
 		return "systemctl enable --now " + h.Facts.OS.Family().Unit(d.program) + "; if it is already running: " + d.look
@@ -69,16 +69,16 @@ const (
 // it down to 1024.
 func (h Host) sourcePorts(context.Context) Result {
 	if h.Paths.Sandboxed() {
-		return ownRoot()
+		return OwnRoot()
 	}
 	bounds := strings.Fields(h.readFile(sourceRangeFile))
 	if len(bounds) != 2 {
-		return skip("the kernel has no %s", "/"+sourceRangeFile)
+		return Skip("the kernel has no %s", "/"+sourceRangeFile)
 	}
 	low, err1 := strconv.Atoi(bounds[0])
 	high, err2 := strconv.Atoi(bounds[1])
 	if err1 != nil || err2 != nil {
-		return warn("", "/%s contains %q instead of two ports", sourceRangeFile, strings.Join(bounds, " "))
+		return Warn("", "/%s contains %q instead of two ports", sourceRangeFile, strings.Join(bounds, " "))
 	}
 
 	// From 1024 up, iwx and its services listen on these ports. The kernel assigns none below that.
@@ -101,14 +101,14 @@ func (h Host) sourcePorts(context.Context) Result {
 		}
 	}
 	if open == nil {
-		return ok("outgoing connections cannot occupy the cluster's ports")
+		return OK("outgoing connections cannot occupy the cluster's ports")
 	}
 	unreserved := strings.Join(open, ",")
 	reservation := unreserved
 	if reserved != "" {
 		reservation = reserved + "," + unreserved
 	}
-	return warn(fmt.Sprintf("echo net.ipv4.ip_local_reserved_ports=%s >/etc/sysctl.d/90-reserved.conf && sysctl --system", reservation),
+	return Warn(fmt.Sprintf("echo net.ipv4.ip_local_reserved_ports=%s >/etc/sysctl.d/90-reserved.conf && sysctl --system", reservation),
 		"outgoing connections can occupy the cluster's ports: %s (ip_local_port_range is %d-%d)", unreserved, low, high)
 }
 

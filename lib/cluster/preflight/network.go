@@ -32,7 +32,7 @@ func join(addrs []netip.Addr) string { return lists.Join(addrs, " ", netip.Addr.
 // remedy has the missing rules.
 func (h Host) Firewall(ctx context.Context) Result {
 	if h.Paths.Sandboxed() {
-		return ownRoot()
+		return OwnRoot()
 	}
 	ports := h.openPorts(ctx)
 	if admits := firewall.UFW(h.Sys); admits != nil {
@@ -50,17 +50,17 @@ func (h Host) Firewall(ctx context.Context) Result {
 		command := strings.Fields(f.status)
 		out, err := h.Command(ctx, command[0], command[1:]...)
 		if err == nil && regexp.MustCompile(f.active).Match(out) {
-			return warn("make sure that it does: "+f.status, "%s is active and must accept %s", f.name, strings.Join(ports, " "))
+			return Warn("make sure that it does: "+f.status, "%s is active and must accept %s", f.name, strings.Join(ports, " "))
 		}
 	}
-	return ok("no local firewall drops incoming packets")
+	return OK("no local firewall drops incoming packets")
 }
 
 // firewalld reads the ports, services and rich rules of the default zone, and the sources of the trusted one.
 func (h Host) firewalld(ctx context.Context) Result {
 	zone, err := h.Command(ctx, "firewall-cmd", "--list-all")
 	if err != nil {
-		return warn("firewall-cmd --list-all", "cannot list the ports that firewalld opens: %v", err)
+		return Warn("firewall-cmd --list-all", "cannot list the ports that firewalld opens: %v", err)
 	}
 	trusted, _ := h.Command(ctx, "firewall-cmd", "--zone=trusted", "--list-sources")
 	services := map[string]string{
@@ -111,9 +111,9 @@ func (h Host) missingRules(ctx context.Context, name string, admits firewall.Adm
 		}
 	}
 	if rules == nil {
-		return ok("%s accepts %s", name, strings.Join(slices.Compact(checked), " "))
+		return OK("%s accepts %s", name, strings.Join(slices.Compact(checked), " "))
 	}
-	return warn(fmt.Sprintf(whole, strings.Join(rules, separator)), "%s is active and must accept %s", name, strings.Join(slices.Compact(closed), " "))
+	return Warn(fmt.Sprintf(whole, strings.Join(rules, separator)), "%s is active and must accept %s", name, strings.Join(slices.Compact(closed), " "))
 }
 
 // peers returns the addresses of the other servers. Before there are any, an address in the private network stands in.
@@ -187,19 +187,19 @@ func (h Host) ports(ctx context.Context) Result {
 	addr := netip.AddrPortFrom(h.QuorumIP, h.Port)
 	err := sockets.TryBind(ctx, addr)
 	if err == nil {
-		return ok("port %d is free on %s", h.Port, h.QuorumIP)
+		return OK("port %d is free on %s", h.Port, h.QuorumIP)
 	}
 	owners := sockets.Owners(h.Sys, "tcp", addr)
 	switch {
 	case !errors.Is(err, unix.EADDRINUSE):
-		return fail("", "cannot listen on %s: %v", addr, err)
+		return Fail("", "cannot listen on %s: %v", addr, err)
 	case len(owners) == 0:
-		return fail(fmt.Sprintf("ss -ltnp 'sport = :%d'", addr.Port()),
+		return Fail(fmt.Sprintf("ss -ltnp 'sport = :%d'", addr.Port()),
 			"port %d on %s is in use by another program", addr.Port(), addr.Addr())
 	case h.Existing.Same && slices.ContainsFunc(owners, func(p sockets.Program) bool { return p.Name == daemonProgram }):
 		// The daemon shares its socket with iwx-api, and either may be listed first.
-		return ok("%s is listening on %s", daemonProgram, addr)
+		return OK("%s is listening on %s", daemonProgram, addr)
 	}
-	return fail(fmt.Sprintf("stop it, or set [cluster] port in %s", h.Paths.Config),
+	return Fail(fmt.Sprintf("stop it, or set [cluster] port in %s", h.Paths.Config),
 		"port %d on %s is in use by %s (pid %d)", addr.Port(), addr.Addr(), owners[0].Name, owners[0].PID)
 }

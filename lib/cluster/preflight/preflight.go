@@ -31,19 +31,23 @@ type Result struct {
 	Remedy string
 }
 
-func skip(format string, args ...any) Result {
+// Skip returns the result of a probe that does not apply.
+func Skip(format string, args ...any) Result {
 	return Result{Status: prereq.Skip, Detail: fmt.Sprintf(format, args...)}
 }
 
-func ok(format string, args ...any) Result {
+// OK returns the result of a probe that has found nothing wrong.
+func OK(format string, args ...any) Result {
 	return Result{Status: prereq.OK, Detail: fmt.Sprintf(format, args...)}
 }
 
-func warn(remedy, format string, args ...any) Result {
+// Warn returns the result for a fault that iwx can live with. remedy is the next command.
+func Warn(remedy, format string, args ...any) Result {
 	return Result{Status: prereq.Warn, Detail: fmt.Sprintf(format, args...), Remedy: remedy}
 }
 
-func fail(remedy, format string, args ...any) Result {
+// Fail returns the result for a fault that iwx cannot live with. remedy is the next command.
+func Fail(remedy, format string, args ...any) Result {
 	return Result{Status: prereq.Fail, Detail: fmt.Sprintf(format, args...), Remedy: remedy}
 }
 
@@ -82,7 +86,7 @@ func (p Probe) check(ctx context.Context) prereq.Check {
 		select {
 		case r = <-done:
 		default:
-			r = warn("", "timed out waiting for a response")
+			r = Warn("", "timed out waiting for a response")
 		}
 	}
 	return prereq.Check{Name: p.Name, Status: r.Status, Detail: r.Detail, Remedy: r.Remedy}

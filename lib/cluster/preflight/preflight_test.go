@@ -15,9 +15,9 @@ import (
 
 func TestRunKeepsOrderAndGoesOnAfterFailure(t *testing.T) {
 	probes := []Probe{
-		{"a", func(context.Context) Result { return fail("fix a", "a is broken") }},
-		{"b", func(context.Context) Result { return ok("b is fine") }},
-		{"c", func(context.Context) Result { return warn("look at c", "c is odd") }},
+		{"a", func(context.Context) Result { return Fail("fix a", "a is broken") }},
+		{"b", func(context.Context) Result { return OK("b is fine") }},
+		{"c", func(context.Context) Result { return Warn("look at c", "c is odd") }},
 	}
 	got := Run(t.Context(), probes, time.Minute)
 	want := []prereq.Check{
@@ -33,9 +33,9 @@ func TestHungProbe(t *testing.T) {
 		began := time.Now()
 		release := make(chan struct{})
 		probes := []Probe{
-			{"hung", func(context.Context) Result { <-release; return ok("") }},
-			{"quick", func(context.Context) Result { return ok("") }},
-			{"patient", func(ctx context.Context) Result { <-ctx.Done(); return fail("", "cut off") }},
+			{"hung", func(context.Context) Result { <-release; return OK("") }},
+			{"quick", func(context.Context) Result { return OK("") }},
+			{"patient", func(ctx context.Context) Result { <-ctx.Done(); return Fail("", "cut off") }},
 		}
 		got := Run(t.Context(), probes, 3*time.Second)
 		if waited := time.Since(began); waited != 3*time.Second {

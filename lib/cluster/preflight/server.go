@@ -68,6 +68,8 @@ type Host struct {
 	Command command.Func
 	// ProbeAddress asks the link who else holds an address, see host.ProbeAddress.
 	ProbeAddress func(ctx context.Context, link string, addr netip.Addr) (net.HardwareAddr, error)
+	// SiteProbes returns the probes of the programs that sites need. It is siteprobes.Of, or nil to leave them out.
+	SiteProbes func(Host) []Probe
 
 	MountPointsInUse bool // by the storage that Storage is going to replace
 	Restores         bool // the server is going to continue an existing cluster
@@ -97,7 +99,10 @@ func (h Host) Probes() []Probe {
 	} else {
 		probes = append(probes, Probe{prereq.NameNFSClient, h.nfsClient}, Probe{prereq.NameStorage, h.mounts})
 	}
-	probes = append(probes, Probe{prereq.NameWebServer, h.webServer}, Probe{prereq.NamePHP, h.php}, Probe{prereq.NameSFTP, h.sftp}, Probe{prereq.NameDNS, h.dns})
+	if h.SiteProbes != nil {
+		probes = append(probes, h.SiteProbes(h)...)
+	}
+	probes = append(probes, Probe{prereq.NameDNS, h.dns})
 	if h.Role == Manager {
 		probes = append(probes, Probe{prereq.NameIPVS, h.ipvs})
 	}
@@ -107,31 +112,33 @@ func (h Host) Probes() []Probe {
 // PrerequisiteWarnings returns warnings if PHP-FPM is missing, sshd(8) does not serve users of sites, or BIND cannot
 // serve zones on port 53.
 func (h Host) PrerequisiteWarnings(ctx context.Context, limit time.Duration) []prereq.Check {
-	checks := Run(ctx, []Probe{{prereq.NamePHP, h.php}, {prereq.NameSFTP, h.sftp}, {prereq.NameDNS, h.dns}}, limit)
+	names := []string{prereq.NamePHP, prereq.NameSFTP, prereq.NameDNS}
+	probes := slices.DeleteFunc(h.Probes(), func(p Probe) bool { return !slices.Contains(names, p.Name) })
+	checks := Run(ctx, probes, limit)
 	return slices.DeleteFunc(checks, func(c prereq.Check) bool { return c.Status != prereq.Warn || c.Remedy == "" }) // no remedy: the check did not end in time
 }
 
-// ownRoot is the result of probes that do not apply with a root directory of its own.
-func ownRoot() Result { return skip("using an alternate root directory") }
+// OwnRoot is the result of probes that do not apply with a root directory of its own.
+func OwnRoot() Result { return Skip("using an alternate root directory") }
 
 func (h Host) root(context.Context) Result {
 	switch {
 	case h.Paths.Sandboxed():
-		return ok("using an alternate root directory: %s", h.Paths.Root)
+		return OK("using an alternate root directory: %s", h.Paths.Root)
 	case h.Facts.UID != 0:
-		return fail("run it as root: sudo iwx-cluster-setup …", "the effective user id is %d", h.Facts.UID)
+		return Fail("run it as root: sudo iwx-cluster-setup …", "the effective user id is %d", h.Facts.UID)
 	}
-	return ok("running as root")
+	return OK("running as root")
 }
 
 func (h Host) systemd(context.Context) Result {
 	switch {
 	case h.Paths.Sandboxed():
-		return ownRoot()
+		return OwnRoot()
 	case !h.Facts.Systemd:
-		return warn("start iwx-queued with this system's service manager", "systemd is not PID 1 here")
+		return Warn("start iwx-queued with this system's service manager", "systemd is not PID 1 here")
 	}
-	return ok("systemd is PID 1")
+	return OK("systemd is PID 1")
 }
 
 // os warns of a distribution that iwx does not know, and refuses a release that is too old.
@@ -139,13 +146,13 @@ func (h Host) os(context.Context) Result {
 	family := h.Facts.OS.Family()
 	switch {
 	case h.Facts.OS.ID == "" || h.Facts.OS.ID == "linux":
-		return warn("", "cannot identify this system: no os-release file")
+		return Warn("", "cannot identify this system: no os-release file")
 	case !h.Facts.OS.Known():
-		return warn("", "%s is not supported; iwx will look for files and packages as on %s", h.Facts.OS, family.Name)
+		return Warn("", "%s is not supported; iwx will look for files and packages as on %s", h.Facts.OS, family.Name)
 	case h.Facts.OS.Old():
-		return fail(fmt.Sprintf("use %s %d or later", family.Name, family.Oldest), "%s is too old: its packages are missing features that iwx needs", h.Facts.OS)
+		return Fail(fmt.Sprintf("use %s %d or later", family.Name, family.Oldest), "%s is too old: its packages are missing features that iwx needs", h.Facts.OS)
 	}
-	return ok("%s, %s, Linux %s", h.Facts.OS, h.Facts.Arch, h.Facts.Kernel)
+	return OK("%s, %s, Linux %s", h.Facts.OS, h.Facts.Arch, h.Facts.Kernel)
 }
 
 // state checks that the server belongs to no other cluster.
@@ -153,11 +160,11 @@ func (h Host) state(context.Context) Result {
 	e := h.Existing
 	switch {
 	case e.Role == "":
-		return ok("not part of a cluster yet")
+		return OK("not part of a cluster yet")
 	case e.Same:
-		return ok("already set up as the %s of %s", e.Role, e.Cluster)
+		return OK("already set up as the %s of %s", e.Role, e.Cluster)
 	}
-	return fail("iwx-cluster-setup reset", "already the %s of cluster %s", e.Role, e.Cluster)
+	return Fail("iwx-cluster-setup reset", "already the %s of cluster %s", e.Role, e.Cluster)
 }
 
 // addresses checks that the server has an address, and that the cluster uses its private network. Services cannot
@@ -180,50 +187,50 @@ func (h Host) addresses(context.Context) Result {
 	list := strings.Join(usable, " ")
 	switch {
 	case h.New && !h.Alone && host.IsPublic(h.QuorumIP) && private.IsValid() && !inSegment:
-		return fail("choose an unused address in the private network; for a single server, omit --quorum-ip",
+		return Fail("choose an unused address in the private network; for a single server, omit --quorum-ip",
 			"the quorum IP %s is a public address, but the nodes should use the private network of %s", h.QuorumIP, private)
 	case !here && h.AddsIP && len(usable) > 0, here && !h.Paths.Sandboxed():
 	case len(usable) < 2:
-		return fail("ip address add ADDRESS/BITS dev DEVICE",
+		return Fail("ip address add ADDRESS/BITS dev DEVICE",
 			"a manager needs two addresses, the quorum IP and its own; found: %s", cmp.Or(list, "none"))
 	case !here:
-		return fail("use one of these addresses: iwx-cluster-setup manager --quorum-ip IP", "%s is not one of %s", h.QuorumIP, list)
+		return Fail("use one of these addresses: iwx-cluster-setup manager --quorum-ip IP", "%s is not one of %s", h.QuorumIP, list)
 	}
-	return ok("%s", list)
+	return OK("%s", list)
 }
 
 // quorumIP checks that this server has the quorum IP or can add it, and that no other host on the link has it.
 func (h Host) quorumIP(ctx context.Context) Result {
 	if !h.QuorumIP.IsValid() {
-		return fail("iwx-cluster-setup manager --quorum-ip IP", "no quorum IP specified")
+		return Fail("iwx-cluster-setup manager --quorum-ip IP", "no quorum IP specified")
 	}
 	a, found := h.Facts.Find(h.QuorumIP)
 	switch {
 	case !found && h.AddsIP:
 		if err := vip.Usable(ctx, h.Facts.Addresses, h.QuorumIP, h.ProbeAddress); err != nil {
-			return fail(fault.HintOf(err), "%s", strings.TrimPrefix(fault.Message(err), "virtual IP "))
+			return Fail(fault.HintOf(err), "%s", strings.TrimPrefix(fault.Message(err), "virtual IP "))
 		} else if stray := vip.Stray(ctx, h.Facts.Addresses, h.QuorumIP); stray != "" {
-			return warn("if it is a typo: iwx-cluster-setup quorum-ip IP", "%s", stray)
+			return Warn("if it is a typo: iwx-cluster-setup quorum-ip IP", "%s", stray)
 		}
-		return ok("%s is unused; iwx will add it", h.QuorumIP)
+		return OK("%s is unused; iwx will add it", h.QuorumIP)
 	case !found:
-		return fail("ip -brief address", "%s is not assigned to any local interface", h.QuorumIP)
+		return Fail("ip -brief address", "%s is not assigned to any local interface", h.QuorumIP)
 	case a.Loopback && !h.Paths.Sandboxed():
-		return fail("choose an address that the nodes can reach", "%s is a loopback address", h.QuorumIP)
+		return Fail("choose an address that the nodes can reach", "%s is a loopback address", h.QuorumIP)
 	case h.Paths.Sandboxed():
-		return ok("%s on %s", a.Prefix, a.Interface)
+		return OK("%s on %s", a.Prefix, a.Interface)
 	}
 	// A second manager, or an old one after its return, may have the address too. The nodes
 	// would talk to either.
 	other, err := h.ProbeAddress(ctx, a.Interface, a.Addr())
 	switch {
 	case err != nil:
-		return warn("run it as root: sudo iwx-cluster-setup …", "%v", err)
+		return Warn("run it as root: sudo iwx-cluster-setup …", "%v", err)
 	case other != nil:
-		return fail("find the host: ip neighbour show "+a.Addr().String()+"; remove the address from it, or choose another one",
+		return Fail("find the host: ip neighbour show "+a.Addr().String()+"; remove the address from it, or choose another one",
 			"another host on %s (%s) also has %s", a.Interface, other, a.Addr())
 	}
-	return ok("%s on %s", a.Prefix, a.Interface)
+	return OK("%s on %s", a.Prefix, a.Interface)
 }
 
 // disk checks that the state will be on a local file system with enough space.
@@ -232,46 +239,46 @@ func (h Host) disk(context.Context) Result {
 	f, err := host.FilesystemOf(dir)
 	switch {
 	case err != nil:
-		return fail("", "%v", err)
+		return Fail("", "%v", err)
 	case !f.Local:
-		return fail("mount a local file system there", "%s would be on %s, but the state needs a local file system", dir, f.Type)
+		return Fail("mount a local file system there", "%s would be on %s, but the state needs a local file system", dir, f.Type)
 	case f.Free < MinFree:
-		return fail("df -h "+dir, "%s has %d MiB free, but %d MiB are needed", dir, f.Free>>20, MinFree>>20)
+		return Fail("df -h "+dir, "%s has %d MiB free, but %d MiB are needed", dir, f.Free>>20, MinFree>>20)
 	}
-	return ok("%d MiB free for %s", f.Free>>20, dir)
+	return OK("%d MiB free for %s", f.Free>>20, dir)
 }
 
 // container reports a container, in which the kernel's load balancer and NFS mostly fail.
 func (h Host) container(context.Context) Result {
 	switch {
 	case h.Paths.Sandboxed():
-		return ownRoot()
+		return OwnRoot()
 	case h.Facts.Container == "":
-		return ok("not a container")
+		return OK("not a container")
 	case h.Role == Manager:
-		return warn("use a physical or virtual machine for the manager",
+		return Warn("use a physical or virtual machine for the manager",
 			"this is a container (%s), where the kernel's load balancer and NFS server rarely work", h.Facts.Container)
 	}
-	return warn("use a physical or virtual machine if mounts fail", "this is a container (%s), where NFS mounts are usually not permitted", h.Facts.Container)
+	return Warn("use a physical or virtual machine if mounts fail", "this is a container (%s), where NFS mounts are usually not permitted", h.Facts.Container)
 }
 
 // selinux looks for what iwx needs of the policy: its module, the types of the shared directories, and the booleans
 // for the PHP of sites.
 func (h Host) selinux(ctx context.Context) Result {
 	if h.Paths.Sandboxed() {
-		return ownRoot()
+		return OwnRoot()
 	}
 	switch enforces, module := host.SELinux(h.Sys); {
 	case !enforces:
-		return ok("SELinux is not enforcing")
+		return OK("SELinux is not enforcing")
 	case !module:
-		return warn(host.InstallPolicy, "SELinux is enforcing without the iwx policy module, so web servers cannot access the site homes")
+		return Warn(host.InstallPolicy, "SELinux is enforcing without the iwx policy module, so web servers cannot access the site homes")
 	}
 	if h.Role == Manager && h.Storage.Server == "" {
 		for _, path := range h.Storage.Paths() {
 			out, err := h.Command(ctx, "matchpathcon", "-n", path)
 			if err == nil && !strings.Contains(string(out), ":httpd_sys_") {
-				return warn(fmt.Sprintf("semanage fcontext -a -e %s %[2]s && restorecon -R %[2]s", storage.DefaultShare, path), "SELinux denies web servers access to %s", path)
+				return Warn(fmt.Sprintf("semanage fcontext -a -e %s %[2]s && restorecon -R %[2]s", storage.DefaultShare, path), "SELinux denies web servers access to %s", path)
 			}
 		}
 	}
@@ -284,9 +291,9 @@ func (h Host) selinux(ctx context.Context) Result {
 		}
 	}
 	if off != nil {
-		return warn("setsebool -P "+strings.Join(off, "=1 ")+"=1", "SELinux is enforcing with %s off, which PHP sites may need", strings.Join(off, " and "))
+		return Warn("setsebool -P "+strings.Join(off, "=1 ")+"=1", "SELinux is enforcing with %s off, which PHP sites may need", strings.Join(off, " and "))
 	}
-	return ok("SELinux is enforcing and allows what iwx needs")
+	return OK("SELinux is enforcing and allows what iwx needs")
 }
 
 // readFile returns a small file below Sys without surrounding space, "" if it

@@ -16,9 +16,9 @@ import (
 // unshared returns the result where there is no shared storage to check.
 func (h Host) unshared() (r Result, yes bool) {
 	if h.Paths.Sandboxed() {
-		return ownRoot(), true
+		return OwnRoot(), true
 	}
-	return skip("[storage] enabled is false in %s", h.Paths.Config), !h.Storage.Enabled
+	return Skip("[storage] enabled is false in %s", h.Paths.Config), !h.Storage.Enabled
 }
 
 // nfsClient checks that the server can mount the shares.
@@ -28,13 +28,13 @@ func (h Host) nfsClient(context.Context) Result {
 	}
 	if h.Storage.IsCeph() {
 		if !h.kernelHas("ceph", "fs/ceph/ceph") {
-			return fail("use a kernel with CONFIG_CEPH_FS", "the kernel has no CephFS client")
+			return Fail("use a kernel with CONFIG_CEPH_FS", "the kernel has no CephFS client")
 		}
 		return h.required(host.CephClient, "sbin/mount.ceph", "usr/sbin/mount.ceph")
 	}
 	r := h.required(host.NFSClient, "sbin/mount.nfs", "usr/sbin/mount.nfs")
 	if r.Status == prereq.OK && !h.kernelHas("nfs4", "fs/nfs/nfsv4") {
-		return fail("use a kernel with CONFIG_NFS_V4_2", "the kernel has no NFS 4 client")
+		return Fail("use a kernel with CONFIG_NFS_V4_2", "the kernel has no NFS 4 client")
 	}
 	return r
 }
@@ -50,17 +50,17 @@ func (h Host) nfsServer(context.Context) Result {
 	case r.Status != prereq.OK:
 		return r
 	case !h.kernelHas("nfsd", "fs/nfsd/nfsd"):
-		return fail("use a kernel with CONFIG_NFSD_V4", "the kernel has no NFS server")
+		return Fail("use a kernel with CONFIG_NFSD_V4", "the kernel has no NFS server")
 	case versions != "" && !strings.Contains(versions, "+4.2"):
-		return fail("set vers4=y and vers4.2=y under [nfsd] in /etc/nfs.conf, then: systemctl restart nfs-server",
+		return Fail("set vers4=y and vers4.2=y under [nfsd] in /etc/nfs.conf, then: systemctl restart nfs-server",
 			"the NFS server does not serve version 4.2 (%s)", versions)
 	}
 	return r
 }
 
-// required is like checkInstalled, but fails if the program is missing.
+// required is like CheckInstalled, but fails if the program is missing.
 func (h Host) required(p host.Program, files ...string) Result {
-	r := h.checkInstalled(p, files...)
+	r := h.CheckInstalled(p, files...)
 	if r.Status == prereq.Warn {
 		r.Status = prereq.Fail
 		r.Remedy += "; or disable shared storage: [storage] enabled = false in " + h.Paths.Config
@@ -74,7 +74,7 @@ func (h Host) kernelHas(filesystem, module string) bool {
 	dir := "lib/modules/" + h.Facts.Kernel
 	known := strings.Contains(h.readFile("proc/filesystems")+"\n", "\t"+filesystem+"\n")
 	builtin := strings.Contains(h.readFile(dir+"/modules.builtin"), "/"+module+".ko")
-	return known || builtin || !h.exists(dir) || h.exists(dir+"/kernel/"+module+".ko*")
+	return known || builtin || !h.Exists(dir) || h.Exists(dir+"/kernel/"+module+".ko*")
 }
 
 // shares checks the directories that the manager exports.
@@ -84,12 +84,12 @@ func (h Host) shares(context.Context) Result {
 	}
 	mounts, err := host.ReadMounts(filepath.Join(h.Sys, host.Mountinfo))
 	if err != nil {
-		return fail("", "%v", err)
+		return Fail("", "%v", err)
 	}
 	var parts []string
 	for _, path := range h.Storage.Paths() {
 		if err := storage.CheckShare(h.Sys, path); err != nil {
-			return fail(fault.HintOf(err), "%v", err)
+			return Fail(fault.HintOf(err), "%v", err)
 		}
 		// A client that invents file handles reaches the whole file system, exports(5).
 		if at := mounts.At(path); len(at) == 0 || at[0].Root != "/" {
@@ -97,10 +97,10 @@ func (h Host) shares(context.Context) Result {
 		}
 	}
 	if parts != nil {
-		return warn("mount a separate file system there; see SECURITY in iwx(7)",
+		return Warn("mount a separate file system there; see SECURITY in iwx(7)",
 			"%s is part of a larger file system: a compromised node can read and change the rest of it, except for root-only files", strings.Join(parts, " "))
 	}
-	return ok("%s can be exported", strings.Join(h.Storage.Paths(), " "))
+	return OK("%s can be exported", strings.Join(h.Storage.Paths(), " "))
 }
 
 // mounts checks the mount points, and tries each share of an external server. The manager's own shares cannot
@@ -111,12 +111,12 @@ func (h Host) mounts(ctx context.Context) Result {
 	}
 	mounted, err := host.ReadMounts(filepath.Join(h.Sys, host.Mountinfo))
 	if err != nil {
-		return warn("", "cannot list the mounts: %v", err)
+		return Warn("", "cannot list the mounts: %v", err)
 	}
 	own, err := storage.Mounts(h.Storage, true)
 	nodes, nodeErr := storage.Mounts(h.Storage, false)
 	if err = cmp.Or(err, nodeErr); err != nil {
-		return fail(fault.HintOf(err), "%v", err)
+		return Fail(fault.HintOf(err), "%v", err)
 	}
 	var untested *Result
 	for i, m := range own {
@@ -124,7 +124,7 @@ func (h Host) mounts(ctx context.Context) Result {
 			m.Source = ""
 		}
 		if err := storage.CheckMountPoint(h.Sys, mounted, m); err != nil && !h.MountPointsInUse {
-			return fail(fault.HintOf(err), "%v", err)
+			return Fail(fault.HintOf(err), "%v", err)
 		}
 		if m.Source == "" {
 			continue
@@ -139,9 +139,9 @@ func (h Host) mounts(ctx context.Context) Result {
 		return *untested
 	}
 	if h.Storage.Server != "" {
-		return ok("%s can be mounted from %s", strings.Join(h.Storage.Paths(), " "), h.Storage.Server)
+		return OK("%s can be mounted from %s", strings.Join(h.Storage.Paths(), " "), h.Storage.Server)
 	}
-	return ok("nothing else is mounted or stored at %s", strings.Join(h.Storage.Paths(), " "))
+	return OK("nothing else is mounted or stored at %s", strings.Join(h.Storage.Paths(), " "))
 }
 
 // tryShare mounts an external share. If it has the homes, it also tests that the manager and a node can share it.
@@ -159,17 +159,17 @@ func (h Host) tryShare(ctx context.Context, own, node storage.Mount) Result {
 	older.Options += ",nfsvers=4.1"
 	switch {
 	case err == nil:
-		return ok("")
+		return OK("")
 	case errors.Is(err, storage.ErrGrace):
-		return warn("test it later: iwx-cluster-setup preflight", "%s was not tested: %v", own.Source, err)
+		return Warn("test it later: iwx-cluster-setup preflight", "%s was not tested: %v", own.Source, err)
 	case errors.Is(err, storage.ErrUnsafe), h.Storage.IsCeph():
-		return fail(cmp.Or(fault.HintOf(err), "see iwx-storage(7)"), "%s cannot be used: %v", own.Source, err)
+		return Fail(cmp.Or(fault.HintOf(err), "see iwx-storage(7)"), "%s cannot be used: %v", own.Source, err)
 	case errors.Is(err, storage.ErrSquashed):
-		return fail("export it to this server with the options rw,no_root_squash; see exports(5)", "%s holds the site homes, but %v", own.Source, err)
+		return Fail("export it to this server with the options rw,no_root_squash; see exports(5)", "%s holds the site homes, but %v", own.Source, err)
 	case strings.Contains(err.Error(), "not supported") && storage.Try(ctx, h.Command, dir, older) == nil:
-		return fail("iwx-cluster-setup config set storage.options=nfsvers=4.1", "%s has NFS 4.1, but not 4.2", own.Source)
+		return Fail("iwx-cluster-setup config set storage.options=nfsvers=4.1", "%s has NFS 4.1, but not 4.2", own.Source)
 	}
-	return fail("check that the server exports it to this address and that port 2049 is open", "%s cannot be mounted: %v", own.Source, err)
+	return Fail("check that the server exports it to this address and that port 2049 is open", "%s cannot be mounted: %v", own.Source, err)
 }
 
 // cephKernel keeps a new cluster from starting on a kernel that is unsafe for its nodes. The manager's own key is not
@@ -178,10 +178,10 @@ func (h Host) cephKernel() Result {
 	const remedy = "install a newer kernel on every server; see CEPHFS in iwx-storage(7)"
 	switch err := storage.Kernel(h.Sys).CheckRootSquash(); {
 	case err == nil:
-		return ok("")
+		return OK("")
 	case h.Role == Manager && h.Existing.Role == "" && !h.Restores:
-		return fail(remedy, "%v", err)
+		return Fail(remedy, "%v", err)
 	default:
-		return warn(remedy, "%v", err)
+		return Warn(remedy, "%v", err)
 	}
 }

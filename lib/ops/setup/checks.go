@@ -15,6 +15,7 @@ import (
 	"iwx/lib/cluster/api"
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/preflight/siteprobes"
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge/storage"
@@ -43,6 +44,7 @@ func (here *Host) PreflightHost(role preflight.Role) preflight.Host {
 		Paths: here.Paths, Facts: here.Facts, Role: role, Port: uint16(here.Config.Cluster.Port),
 		EndpointPort: uint16(here.Config.LB.EndpointPort), Storage: here.Config.Storage, Homes: here.Config.Homes(), DNS: here.Config.DNS, WebServer: here.Config.Site.WebServer,
 		Database: here.Config.Database, Sys: "/", Command: command.Run, ProbeAddress: host.ProbeAddress, AddsIP: true,
+		SiteProbes: siteprobes.Of,
 	}
 	if id := here.Identity; id != nil {
 		held, _ := here.Store.Standby(here.Ctx) // if the state is unreadable, the address has to be there

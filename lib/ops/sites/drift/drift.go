@@ -19,6 +19,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/preflight/siteprobes"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/local"
@@ -369,7 +370,7 @@ func MissingPrerequisites(ctx context.Context, s *local.Server) (list []site.Mis
 	const limit = 5 * time.Second
 	server := preflight.Host{
 		Paths: host.Paths{Config: s.Paths.Config}, Sys: filepath.Join("/", s.Root), Facts: facts,
-		DNS: s.Config.DNS, WebServer: s.Config.Site.WebServer,
+		DNS: s.Config.DNS, WebServer: s.Config.Site.WebServer, SiteProbes: siteprobes.Of,
 	}
 	for _, c := range server.PrerequisiteWarnings(ctx, limit) {
 		list = append(list, site.MissingPrerequisite{Name: c.Name, Status: string(c.Status), Detail: c.Detail, Remedy: c.Remedy})
