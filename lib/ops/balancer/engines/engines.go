@@ -19,11 +19,12 @@ import (
 	"iwx/lib/ops/balancer"
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/ops/balancer/pathtest"
-	"iwx/lib/ops/setup/feature"
+	"iwx/lib/ops/setup/installer"
 	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 )
 
 // Choose switches to the engine that the administrator names. From then on, PrepareStart keeps it.
@@ -126,9 +127,10 @@ func PrepareStart(ctx context.Context, b *client.Balancing) error {
 // prepareHAProxy installs HAProxy on the manager and the standby, and makes sure that it can get the balanced ports. It
 // does not disturb the engine in use. Repeating it is safe.
 func prepareHAProxy(ctx context.Context, s *local.Server, setup *lb.Setup) error {
-	programs := []string{"nftables", "haproxy"}
 	if _, noNFT := exec.LookPath("nft"); noNFT != nil || haproxy.Available(s.Paths, false) != nil {
-		if err := feature.NewInstaller(ctx, s, s.Paths).Run(programs); err != nil {
+		here := installer.New(ctx, s, s.Paths)
+		steps := here.PackageSteps(installer.Want{Program: host.NFTables}, installer.Want{Program: host.HAProxy})
+		if err := here.Run(steps); err != nil {
 			return err
 		}
 	}
@@ -146,7 +148,7 @@ func prepareHAProxy(ctx context.Context, s *local.Server, setup *lb.Setup) error
 		return fault.Hint(fault.New(fault.Failed, "%s; nothing changed", r.Detail), "%s", r.Remedy)
 	}
 	if err == nil && standby.Node != "" && setup.Engine != "haproxy" {
-		_, err = feature.QueueFor(ctx, s, standby.Node, programs)
+		_, err = installer.QueueFor(ctx, s, standby.Node, []string{"nftables", "haproxy"})
 	}
 	if err == nil && undiverted == nil {
 		s.Config, _, err = s.ChangeSettings(ctx, func(f *conf.File) error { return f.Set("lb.share_ports", "true") })

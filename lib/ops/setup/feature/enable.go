@@ -14,8 +14,8 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/balancer/client"
+	"iwx/lib/ops/setup/installer"
 	"iwx/lib/queue"
-	"iwx/lib/state"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -164,7 +164,7 @@ func (e *Enabling) Run(limit time.Duration) (err error) {
 // an entry that adds something.
 func (e *Enabling) queue() (seq uint64, targets queue.Targets, err error) {
 	ctx, s := e.ctx, e.server
-	command := installCommand(s, append([]string{"--standby-too=" + strings.Join(e.Manager, ",")}, e.All...))
+	command := installer.Command(s, append([]string{"--standby-too=" + strings.Join(e.Manager, ",")}, e.All...))
 	command.Env = []string{featuresVariable + strings.Join(e.Enabled, " ")}
 	targets = queue.Targets{Scope: queue.ScopeBaseline}
 	if !e.isNew {
@@ -172,7 +172,7 @@ func (e *Enabling) queue() (seq uint64, targets queue.Targets, err error) {
 			return 0, targets, nil
 		}
 	}
-	if seq, err = appendEntry(ctx, s, command, targets); err != nil {
+	if seq, err = installer.Append(ctx, s, command, targets); err != nil {
 		return 0, targets, err
 	}
 	return seq, targets, Retry(ctx, s)
@@ -194,7 +194,7 @@ func Retry(ctx context.Context, s *local.Server) error {
 		if err != nil {
 			return err
 		}
-		if command, err := queue.DecodeCommand(record.Body); err == nil && isInstall(command) {
+		if command, err := queue.DecodeCommand(record.Body); err == nil && installer.IsCommand(command) {
 			orders[nodes[i].ID] = blocked.Seq
 		}
 	}
@@ -212,27 +212,5 @@ func QueueForStandby(ctx context.Context, s *local.Server, node string) (seq uin
 	if err != nil || needs.Features == nil {
 		return 0, err
 	}
-	return QueueFor(ctx, s, node, needs.For(true))
-}
-
-// QueueFor queues the installation of programs on the node with an ID.
-func QueueFor(ctx context.Context, s *local.Server, node string, programs []string) (seq uint64, err error) {
-	return appendEntry(ctx, s, installCommand(s, programs), queue.Nodes(node))
-}
-
-func installCommand(s *local.Server, args []string) *queue.Command {
-	return &queue.Command{
-		Argv: append([]string{"iwx-cluster-setup", "install"}, args...), Dir: "/", Umask: 0o022, Rerun: true,
-		Timeout: s.Config.Queue.Timeout, QueuedAt: s.Now(), QueuedBy: s.Operator(),
-	}
-}
-
-func appendEntry(ctx context.Context, s *local.Server, command *queue.Command, targets queue.Targets) (seq uint64, err error) {
-	body, err := command.Encode()
-	if err != nil {
-		return 0, err
-	}
-	defer s.Poke()
-	entry, err := s.Store.Append(ctx, state.Draft{Kind: queue.KindCommand, Targets: targets, Body: body})
-	return entry.Seq, err
+	return installer.QueueFor(ctx, s, node, needs.For(true))
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"iwx/lib/local"
+	"iwx/lib/ops/setup/installer"
 	"iwx/lib/queue"
 	"iwx/lib/site/vhost"
 	"iwx/lib/state"
@@ -153,7 +154,7 @@ const featuresVariable = "IWX_FEATURES="
 func recorded(ctx context.Context, store *state.Store) (commands []*queue.Command, err error) {
 	bodies, err := store.BaselineContaining(ctx, featuresVariable)
 	for _, body := range bodies {
-		if command, err := queue.DecodeCommand(body); err == nil && isInstall(command) && len(command.Env) == 1 {
+		if command, err := queue.DecodeCommand(body); err == nil && installer.IsCommand(command) && len(command.Env) == 1 {
 			commands = append(commands, command)
 		}
 	}
@@ -167,10 +168,6 @@ func inBaseline(ctx context.Context, store *state.Store) (programs []string, err
 		programs = append(programs, strings.FieldsFunc(strings.Join(command.Argv[2:], " "), func(r rune) bool { return strings.ContainsRune(" ,=", r) })...)
 	}
 	return programs, err
-}
-
-func isInstall(c *queue.Command) bool {
-	return len(c.Argv) > 1 && c.Argv[0] == "iwx-cluster-setup" && c.Argv[1] == "install"
 }
 
 // Enabled returns the features that have been enabled on this manager.

@@ -8,18 +8,15 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"iwx/lib/local"
+	"iwx/lib/ops/setup/installer"
 	"iwx/lib/site/pagecache"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
-	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
-	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
-	"iwx/lib/sys/packages"
 	"iwx/lib/sys/reserve"
 	"iwx/lib/sys/systemd"
 )
@@ -28,10 +25,10 @@ import (
 type program struct {
 	name     string
 	packages []host.Program
-	optional bool                    // the feature works without it, where the distribution does not have it
-	before   func(*Installer) step   // before the installation; may be nil
-	steps    func(*Installer) []step // after the installation; may be nil
-	check    func(*Installer) error  // whether it works; may be nil
+	optional bool                              // the feature works without it, where the distribution does not have it
+	before   func(*Installer) installer.Step   // before the installation; may be nil
+	steps    func(*Installer) []installer.Step // after the installation; may be nil
+	check    func(*Installer) error            // whether it works; may be nil
 }
 
 func programs() []program {
@@ -39,8 +36,8 @@ func programs() []program {
 	runs := func(argv ...string) func(*Installer) error {
 		return func(i *Installer) error { _, err := command.Output(i.ctx, argv[0], argv[1:]...); return err }
 	}
-	service := func(unit func(*host.Family) string) func(*Installer) []step {
-		return func(i *Installer) []step { return []step{i.startStep(unit(i.family))} }
+	service := func(unit func(*host.Family) string) func(*Installer) []installer.Step {
+		return func(i *Installer) []installer.Step { return []installer.Step{i.startStep(unit(i.family))} }
 	}
 	return []program{
 		{name: "nfs-server", packages: has{host.NFSServer}},
@@ -77,41 +74,31 @@ type Installer struct {
 	ui     local.UI
 	paths  host.Paths
 	family *host.Family
+	runner *installer.Installer
 	idle   bool // with --root: the packages and services would be those of the machine
 }
 
 // NewInstaller returns the installer of a server.
 func NewInstaller(ctx context.Context, ui local.UI, paths host.Paths) *Installer {
-	return &Installer{ctx: ctx, ui: ui, paths: paths, family: host.FamilyOf(paths.Root), idle: paths.Sandboxed()}
-}
-
-// step is one change to the server.
-type step struct {
-	// needed returns the change in the imperative, or "" if there is none to make. While planning, it may be called
-	// before the packages are installed.
-	needed func() (string, error)
-	do     func() error
+	return &Installer{
+		ctx: ctx, ui: ui, paths: paths, family: host.FamilyOf(paths.Root),
+		runner: installer.New(ctx, ui, paths), idle: paths.Sandboxed(),
+	}
 }
 
 // steps returns the steps for the named programs, and the programs.
-func (i *Installer) steps(names []string) (steps []step, chosen []program, err error) {
+func (i *Installer) steps(names []string) (steps []installer.Step, chosen []program, err error) {
 	if names, err = choose("program", Programs(), names); err != nil || i.idle {
 		return nil, nil, err
 	}
 	chosen = slices.DeleteFunc(programs(), func(p program) bool { return !slices.Contains(names, p.name) })
-	var stock []string // one run of the package manager installs all of these
+	var wanted []installer.Want
 	for _, p := range chosen {
 		for _, part := range p.packages {
-			if from := i.family.From[part]; from != "" {
-				steps = append(steps, i.packageStep(i.family.Packages(part), from, p.optional))
-				continue
-			}
-			stock = lists.AppendNew(stock, i.family.Packages(part)...)
+			wanted = append(wanted, installer.Want{Program: part, Optional: p.optional})
 		}
 	}
-	if stock != nil {
-		steps = slices.Insert(steps, 0, i.packageStep(stock, "", false))
-	}
+	steps = i.runner.PackageSteps(wanted...)
 	for _, p := range chosen {
 		if p.before != nil {
 			steps = slices.Insert(steps, 0, p.before(i))
@@ -127,12 +114,12 @@ func (i *Installer) steps(names []string) (steps []step, chosen []program, err e
 }
 
 // reserveStep sets up the reserve for shared services. It comes last, because the packages create their users.
-func (i *Installer) reserveStep(optional bool) step {
-	return step{needed: func() (string, error) { return reserve.Missing(i.paths), nil }, do: func() error {
+func (i *Installer) reserveStep(optional bool) installer.Step {
+	return installer.Step{Needed: func() (string, error) { return reserve.Missing(i.paths), nil }, Do: func() error {
 		err := reserve.SetUp(i.ctx, i.paths)
 		if err != nil && optional {
 			i.ui.Warnf("continuing without a complete reserve: %v", err)
-			return errSkipped
+			return installer.ErrSkipped
 		}
 		return err
 	}}
@@ -142,7 +129,7 @@ func (i *Installer) reserveStep(optional bool) step {
 func (i *Installer) Plan(names []string) (lines []string, err error) {
 	steps, _, err := i.steps(names)
 	for _, s := range steps {
-		what, err := s.needed()
+		what, err := s.Needed()
 		if err != nil {
 			return nil, err
 		}
@@ -153,36 +140,17 @@ func (i *Installer) Plan(names []string) (lines []string, err error) {
 	return lines, err
 }
 
-// installWait is how long an installer waits for another one.
-const installWait = 30 * time.Minute
-
 // Run sets up the named programs, and checks that they work. Repeating it completes an interrupted run.
 func (i *Installer) Run(names []string) error {
 	steps, chosen, err := i.steps(names)
 	if err != nil {
 		return err
 	}
-	done := i.ui.AnnounceIfSlow("wait for another iwx-cluster-setup to finish")
-	lock, err := daemon.WaitLock(i.ctx, filepath.Join(i.paths.Run, "install.lock"), installWait, "installing programs")
-	if done(); err != nil {
-		return err
-	}
-	defer lock.Close()
-	for _, s := range steps {
-		what, err := s.needed()
-		if err == nil && what != "" {
-			done := i.ui.AnnounceIfSlow(brief(what))
-			err = s.do()
-			if done(); err == nil {
-				i.ui.Notef("done: %s", brief(what))
-			}
-		}
-		if i.ctx.Err() != nil {
-			return fault.ErrUnfinished
-		} else if err != nil && !errors.Is(err, errSkipped) {
-			return err
-		}
-	}
+	return i.runner.Run(steps, func() error { return i.check(chosen) })
+}
+
+// check fails unless the programs work.
+func (i *Installer) check(chosen []program) error {
 	for _, p := range chosen {
 		if p.check == nil {
 			continue
@@ -194,54 +162,11 @@ func (i *Installer) Run(names []string) error {
 	return nil
 }
 
-// brief returns a step without its details, which the plan has shown.
-func brief(what string) string {
-	what, _, _ = strings.Cut(what, ": ")
-	return what
-}
-
-// errSkipped is the result of a step that has warned instead of failing.
-var errSkipped = errors.New("skipped")
-
-// packageStep installs packages. from names their repository, if it is not the distribution's.
-func (i *Installer) packageStep(names []string, from string, optional bool) step {
-	manager := packages.Manager{Family: i.family, Root: i.paths.Root}
-	var missing []string
-	return step{
-		needed: func() (what string, err error) {
-			switch missing, err = manager.Missing(i.ctx, names); {
-			case len(missing) == 0:
-			case from != "":
-				what = "install " + strings.Join(missing, " ") + " from " + from
-			case len(missing) == 1:
-				what = "install " + missing[0]
-			default:
-				what = "install " + human.Count(len(missing), "package", "packages") + ": " + strings.Join(missing, " ")
-			}
-			return what, err
-		},
-		do: func() error {
-			if slices.Contains(missing, "postfix") && !i.family.RPM && !atomicfile.IsMissing(i.path("usr/sbin/exim4")) {
-				return fault.Hint(errors.New("cannot install postfix: it would remove exim4"), "replace exim4 on this server, then run this again: %s", i.family.InstallPackages("postfix"))
-			}
-			err := manager.Install(i.ctx, missing...)
-			switch {
-			case err == nil || from == "" || i.ctx.Err() != nil:
-				return err
-			case optional:
-				i.ui.Warnf("continuing without %s, which is in %s: %v", missing[0], from, err)
-				return errSkipped
-			}
-			return fault.Hint(err, "%s is in %s; enable that repository on this server", missing[0], from)
-		},
-	}
-}
-
 // startStep starts a service now and at boot, and restarts it if needsRestart was called.
-func (i *Installer) startStep(unit string) step {
+func (i *Installer) startStep(unit string) installer.Step {
 	verb := ""
-	return step{
-		needed: func() (string, error) {
+	return installer.Step{
+		Needed: func() (string, error) {
 			active, err := systemd.IsActive(i.ctx, unit)
 			if err != nil {
 				return "", err
@@ -260,7 +185,7 @@ func (i *Installer) startStep(unit string) step {
 			}
 			return "", err
 		},
-		do: func() error {
+		Do: func() error {
 			if err := systemd.Do(i.ctx, "enable", unit); err != nil {
 				return err
 			}

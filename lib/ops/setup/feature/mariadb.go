@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/ops/setup/installer"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
@@ -78,11 +79,11 @@ func unsetOptions(wanted []string, defaults string, stockBind bool) []string {
 
 const mariaDBHeader = "# iwx-cluster-setup adds settings here that no option file has, and never changes one.\n# You may edit this file; see iwx-database(7).\n[mysqld]\n"
 
-func (i *Installer) mariaDBSteps() []step {
+func (i *Installer) mariaDBSteps() []installer.Step {
 	unit, file := i.family.Unit(host.MariaDBServer), i.path(i.family.MariaDBFile)
 	var lines []string
-	settings := step{
-		needed: func() (string, error) {
+	settings := installer.Step{
+		Needed: func() (string, error) {
 			defaults, err := i.listing("my_print_defaults", "--mysqld")
 			if err != nil {
 				return "", err
@@ -106,7 +107,7 @@ func (i *Installer) mariaDBSteps() []step {
 			settings := lists.Join(lines, " ", func(line string) string { return strings.ReplaceAll(line, " ", "") })
 			return "add settings to " + i.family.MariaDBFile + " and restart " + unit + ": " + settings, nil
 		},
-		do: func() error {
+		Do: func() error {
 			text, err := os.ReadFile(file)
 			if errors.Is(err, fs.ErrNotExist) {
 				text = []byte(mariaDBHeader)
@@ -125,17 +126,17 @@ func (i *Installer) mariaDBSteps() []step {
 		},
 	}
 	// With socket activation, systemd opens the port, and ignores bind_address.
-	socket := step{
-		needed: func() (string, error) {
+	socket := installer.Step{
+		Needed: func() (string, error) {
 			boot, err := systemd.Show(i.ctx, unit+".socket", "UnitFileState")
 			if boot != "enabled" {
 				return "", err
 			}
 			return "disable " + unit + ".socket", nil
 		},
-		do: func() error { return errors.Join(i.needsRestart(unit), systemd.DisableNow(i.ctx, unit+".socket")) },
+		Do: func() error { return errors.Join(i.needsRestart(unit), systemd.DisableNow(i.ctx, unit+".socket")) },
 	}
-	return []step{settings, socket, i.startStep(unit)}
+	return []installer.Step{settings, socket, i.startStep(unit)}
 }
 
 // loopbackOnly matches the line with which Debian ships MariaDB.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/ops/setup/installer"
 	"iwx/lib/site/webmodule"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
@@ -20,9 +21,9 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-func (i *Installer) apacheSteps() []step {
+func (i *Installer) apacheSteps() []installer.Step {
 	web := i.family.Web[0]
-	steps := []step{i.workersStep(web), i.modulesStep(web), i.startStep(web.Name)}
+	steps := []installer.Step{i.workersStep(web), i.modulesStep(web), i.startStep(web.Name)}
 	if i.family.ManualStart { // the first start creates a certificate, without which httpd cannot list its modules
 		steps[1], steps[2] = steps[2], steps[1]
 	}
@@ -30,10 +31,10 @@ func (i *Installer) apacheSteps() []step {
 }
 
 // modulesStep enables the modules that the virtual hosts of sites use.
-func (i *Installer) modulesStep(web host.WebServer) step {
+func (i *Installer) modulesStep(web host.WebServer) installer.Step {
 	var missing []string
-	return step{
-		needed: func() (string, error) {
+	return installer.Step{
+		Needed: func() (string, error) {
 			listing, err := i.listing(cmp.Or(web.Control, web.Name), webmodule.Listing(web.Syntax))
 			if err != nil && i.family.ManualStart { // it has never started, or startStep reports why it cannot
 				return "", nil
@@ -45,7 +46,7 @@ func (i *Installer) modulesStep(web host.WebServer) step {
 			}
 			return "enable modules and restart " + web.Name + ": " + strings.Join(missing, " "), err
 		},
-		do: func() error {
+		Do: func() error {
 			if err := i.needsRestart(web.Name); err != nil {
 				return err
 			}
@@ -67,9 +68,9 @@ const workers = `# Added by iwx-cluster-setup. You may edit this file; it overri
 var workersLimit = input.Pattern(`(?im)^\s*(?:MaxRequestWorkers|MaxClients|ServerLimit|ThreadsPerChild)\s+(\d+)`)
 
 // workersStep writes workers, unless the administrator has changed the limits.
-func (i *Installer) workersStep(web host.WebServer) step {
-	return step{
-		needed: func() (string, error) {
+func (i *Installer) workersStep(web host.WebServer) installer.Step {
+	return installer.Step{
+		Needed: func() (string, error) {
 			if web.Tuning == "" || !atomicfile.IsMissing(i.path(web.Tuning)) {
 				return "", nil
 			}
@@ -84,7 +85,7 @@ func (i *Installer) workersStep(web host.WebServer) step {
 			}
 			return "allow " + web.Name + " 400 concurrent requests: " + web.Tuning, nil
 		},
-		do: func() error {
+		Do: func() error {
 			if err := i.needsRestart(web.Name); err != nil {
 				return err
 			}
@@ -95,16 +96,16 @@ func (i *Installer) workersStep(web host.WebServer) step {
 
 // maskVarnishStep keeps the package from starting its own Varnish, which would open a public port. It leaves a Varnish that
 // is already installed alone.
-func (i *Installer) maskVarnishStep() step {
+func (i *Installer) maskVarnishStep() installer.Step {
 	unit := i.family.Unit(host.Varnish) + ".service"
-	return step{
-		needed: func() (string, error) {
+	return installer.Step{
+		Needed: func() (string, error) {
 			if i.family.ManualStart || !atomicfile.IsMissing(i.path("usr/sbin/varnishd")) || !atomicfile.IsMissing(i.path("etc/systemd/system/"+unit)) {
 				return "", nil
 			}
 			return "mask " + unit + ", which iwx does not use", nil
 		},
-		do: func() error { return systemd.Do(i.ctx, "mask", unit, "varnishncsa.service") },
+		Do: func() error { return systemd.Do(i.ctx, "mask", unit, "varnishncsa.service") },
 	}
 }
 
