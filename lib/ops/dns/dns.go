@@ -4,9 +4,7 @@
 package dns
 
 import (
-	"cmp"
 	"context"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -117,36 +115,6 @@ func (z *Zones) Named(ctx context.Context, name string) (*dns.Zone, error) {
 // Serves reports whether BIND serves the zones here.
 func Serves(server *local.Server) bool {
 	return server.Config.DNS.Provider != "none" && host.HasBIND(server.Root)
-}
-
-// Facts describes what all zones take from the cluster, in a phrase each. It returns nil if no zones are served here.
-func Facts(ctx context.Context, server *local.Server) []string {
-	if !Serves(server) {
-		return nil
-	}
-	z, err := withoutList(ctx, server)
-	if err != nil || z.Cluster.DNS == nil {
-		return nil
-	}
-	d := z.Defaults
-	addresses := func(list []netip.Addr) string { return lists.Join(list, " ", netip.Addr.String) }
-	hosts := func(list []dns.Host) string {
-		return cmp.Or(lists.Join(list, ", ", func(h dns.Host) string { return h.Name + " (" + addresses(h.Addrs) + ")" }), "no server")
-	}
-	return []string{
-		"sites to " + addresses(d.Web),
-		"mail to " + addresses(d.Mail),
-		"backup MX records to " + hosts(d.Backups),
-		"NS records to " + cmp.Or(strings.Join(d.Nameservers, " "), hosts(d.Servers)),
-	}
-}
-
-// ReportFacts prints the Facts that differ from earlier ones.
-func ReportFacts(ctx context.Context, server *local.Server, before []string) {
-	changed := slices.DeleteFunc(Facts(ctx, server), func(fact string) bool { return slices.Contains(before, fact) })
-	if before != nil && len(changed) > 0 {
-		server.Notef("the zones now point %s; to find records that do not follow: iwx-dns check", strings.Join(changed, " and "))
-	}
 }
 
 // BIND returns the BIND that serves the zones here; nil if none does.

@@ -12,11 +12,11 @@ import (
 	"strings"
 
 	"iwx/lib/cli"
+	"iwx/lib/desired"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer/client"
-	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/sys/lists"
 	"iwx/lib/tool/view"
 )
@@ -99,7 +99,7 @@ type balancing struct{ *client.Balancing }
 
 // Change changes the settings, and says so if that moves the addresses in the zones.
 func (b *balancing) Change(ctx context.Context, change func(*lb.Setup) error) error {
-	defer dnsops.ReportFacts(ctx, b.Server, dnsops.Facts(ctx, b.Server))
+	defer desired.ReportZoneTargets(ctx, b.Server, desired.ZoneTargets(ctx, b.Server))
 	return b.Balancing.Change(ctx, change)
 }
 

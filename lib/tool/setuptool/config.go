@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/desired"
 	"iwx/lib/local"
-	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
@@ -126,12 +126,12 @@ func configure(c *cli.Context, changes []setup.Change, dryRun bool) error {
 	if err != nil { // Only a manager has zones to report on.
 		return here.Configure(changes, dryRun)
 	}
-	before := dnsops.Facts(c, manager)
+	before := desired.ZoneTargets(c, manager)
 	if err = here.Configure(changes, dryRun); err != nil {
 		return err
 	}
 	if manager.Config, err = conf.Load(c, manager.Paths.Config); err == nil {
-		dnsops.ReportFacts(c, manager, before)
+		desired.ReportZoneTargets(c, manager, before)
 	}
 	return err
 }
