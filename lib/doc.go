@@ -14,7 +14,7 @@
 //
 // What a server has to be, in contrast to what it has to do once, is its profile: a list of
 // converge.Item, such as a mount, an address or the settings of a web server. Only the latest
-// profile counts, and applying it again changes nothing.
+// profile counts, and applying it again changes nothing. Package desired makes the profiles, and ops/appliers applies them.
 //
 // A site.Site is a domain with its aliases, its user, home, virtual host and certificate. The
 // manager makes it first, and then queues an entry that has each node make the same. From the names of
@@ -32,6 +32,13 @@
 // cluster and alert what servers say to each other; state the cluster's data in SQLite, and database the customers'
 // in MariaDB. ops has the operations on a whole cluster, queued the daemon, and tool only flags and printing. Each imports
 // only what comes before it; CONTRIBUTING.md has the map.
+//
+// # The core and hosting
+//
+// The queue, the balancer, desired and nodestatus know the types of sites, mail and DNS, but none of their drivers. Each
+// of those subjects provides what it adds to a server, in ops/sites/sitehost, ops/mail, ops/dns and database, and three
+// lists collect that: ops/appliers/appliers.go has the appliers of the profile, ops/status/checks.go the conditions, and
+// queued/duties.go the daemon's duties.
 //
 // # The queue
 //
@@ -62,6 +69,7 @@
 // package's documentation lists the phases of a switchover and a failover, and the file of each.
 //
 // What needs attention is decided by status.Conditions, in lib/ops/status/status.go, for status, alerts and metrics alike.
+// It runs the checks that lib/ops/status/checks.go lists.
 //
 // The virtual host of a site is written by vhost.Server.Put, in lib/site/vhost/put.go, from a template
 // that vhost.Server.Render fills in. What else has to happen so that a site changes on all servers, or on none, is in

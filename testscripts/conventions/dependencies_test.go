@@ -76,6 +76,43 @@ func TestWhatLayersMustNotDependOn(t *testing.T) {
 	}
 }
 
+// hostingPackages matches the packages about sites, mail, DNS and databases, and the operations on them.
+const hostingPackages = `(site|mail|dns|database|snapshot|archive)(/.*)?|ops/(sites|mail|dns|accounts|backup|migrate)(/.*)?`
+
+// hostingLinkedBy returns, for each program that must work without the drivers of hosting, the hostingPackages that it may
+// import nevertheless. Any other one counts as a driver. None of these configures a web, mail, name or database server.
+func hostingLinkedBy() map[string][]string {
+	common := []string{
+		// The types and rules that the state stores, and that servers send to each other.
+		"lib/site", "lib/site/certorder", "lib/site/weblog", "lib/mail", "lib/mail/guard", "lib/dns",
+		// What package desired needs to describe a server.
+		"lib/site/siteitem", "lib/site/hostkeys", "lib/mail/mailitem", "lib/dns/dnsitem",
+	}
+	return map[string][]string{
+		"cmd/iwx-queue": common,
+		// The balancer also has to see whether the programs of the manager's sites run.
+		"cmd/iwx-lb": append(slices.Clone(common), "lib/site/running", "lib/site/phpinstall"),
+	}
+}
+
+func TestCoreProgramsImportNoHostingDriver(t *testing.T) {
+	all := importsOf(tree(t))
+	hosting := regexp.MustCompile(`^lib/(` + hostingPackages + `)$`)
+	for program, allowed := range hostingLinkedBy() {
+		chains := all.chains(program)
+		for name, chain := range chains {
+			if hosting.MatchString(name) && !slices.Contains(allowed, name) {
+				t.Errorf("%s imports a driver of hosting: %s", program, chain)
+			}
+		}
+		for _, name := range allowed {
+			if chains[name] == "" {
+				t.Errorf("%s no longer imports %s; remove it from hostingLinkedBy", program, name)
+			}
+		}
+	}
+}
+
 func TestProgramsRunThroughPackageCommand(t *testing.T) {
 	supervisors := map[string]string{
 		"lib/sys/command":                 "implements the policy",
