@@ -14,7 +14,6 @@ import (
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/prereq"
-	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
@@ -146,21 +145,11 @@ func (m *Manager) join(ctx context.Context, remote netip.Addr, req *JoinRequest)
 			return nil, err
 		}
 	}
-	// A server that replaces a member may lack that member's state. List the entries that it would then not
-	// replay, for the answer.
-	if token.Rejoin != "" {
-		err := m.Store.NotInherited(ctx, token.Rejoin, m.view.Load().nodes[token.Rejoin].Start, func(r *queue.Record) error {
-			if len(a.missed) < maxMissed {
-				a.missed = append(a.missed, r.Seq)
-			}
-			return nil
-		})
-		if err != nil {
-			return nil, err
-		}
+	if err := a.readPast(ctx, token); err != nil {
+		return nil, err
 	}
 	a.now = m.Now()
-	err = m.Store.Admit(ctx, req.TokenID, func(token *Token, nodes []Node, head uint64) ([]Node, error) {
+	err = m.Store.Admit(ctx, req.TokenID, func(token *Token, nodes []Node, head uint64) (*Admitted, error) {
 		return a.decide(ctx, token, nodes, head)
 	})
 	if fault.CodeOf(err) == fault.Busy { // members may have changes that this manager lost
@@ -190,16 +179,17 @@ type admission struct {
 	now        time.Time
 	skew       time.Duration // the server's clock minus the manager's, when the request began
 
-	missed []uint64 // entries that it does not replay if it takes a member's place without the state
+	missed []uint64 // entries for the server that it does not replay, if it has lost its state or was the manager
+	resume Resume   // of a former manager
 
 	node   Node
 	answer JoinAnswer
 }
 
-// decide admits or refuses the joining server. It returns the nodes to store, the new one last, and completes
+// decide admits or refuses the joining server. It returns the node to store, and completes
 // token and a.answer. A server that has joined already gets its saved answer again, and no node changes. head
 // is the number of the log's last record.
-func (a *admission) decide(ctx context.Context, token *Token, nodes []Node, head uint64) ([]Node, error) {
+func (a *admission) decide(ctx context.Context, token *Token, nodes []Node, head uint64) (*Admitted, error) {
 	again, err := a.checkToken(token)
 	if err != nil {
 		return nil, err
@@ -250,41 +240,6 @@ func (a *admission) compare(token *Token, others []Node) ([]prereq.Check, error)
 		return nil, refusal
 	}
 	return checks, nil
-}
-
-// place decides which node the joining server becomes, and returns the nodes to store. There are three outcomes:
-//   - The token names no member to rejoin: the server becomes a new node.
-//   - The token names a member, and the server still has that member's id, or the token says FromMember: the
-//     server goes on as that node. In the second case it replays all of the member's entries again.
-//   - Otherwise the member is marked as deleted, and the server becomes a new node. Both are returned, the
-//     deleted one first.
-//
-// head is the number of the log's last record.
-func (a *admission) place(ctx context.Context, token *Token, nodes []Node, head uint64) ([]Node, error) {
-	var replaced []Node
-	for _, n := range nodes {
-		if n.ID != token.Rejoin || !n.Membership.InCluster() {
-			continue
-		}
-		if n.ID == a.req.NodeID {
-			return a.admit(ctx, token, n, head)
-		}
-		// The server has lost its state, or is another one. It is unknown which entries it has replayed,
-		// so it replays all of the member, or starts as a new node.
-		if token.From == FromMember {
-			n.Status, n.Fetched = Status{}, 0
-			return a.admit(ctx, token, n, head)
-		}
-		a.answer.Missed = a.missed // the entries that it will not replay
-		n.Membership, n.EndedAt, n.EndedBy = Deleted, a.now, "joining again without its state"
-		replaced = append(replaced, n)
-	}
-	node := Node{ID: pki.NewID(), Name: token.Name, Membership: Member, JoinedAt: a.now, Start: head + 1}
-	if token.From == FromBeginning {
-		node.Start = 1
-	}
-	admitted, err := a.admit(ctx, token, node, head)
-	return append(replaced, admitted...), err
 }
 
 // checkUnique refuses a second member with the same name or on the same machine. The checks report
@@ -342,8 +297,8 @@ func (a *admission) checkToken(token *Token) (again bool, err error) {
 }
 
 // admit signs a certificate for node n, marks the token as used, and makes the answer. It returns n, updated
-// from the request, as the only node to store. head is the number of the log's last record.
-func (a *admission) admit(ctx context.Context, token *Token, n Node, head uint64) ([]Node, error) {
+// from the request. head is the number of the log's last record.
+func (a *admission) admit(ctx context.Context, token *Token, n Admitted, head uint64) (*Admitted, error) {
 	cert, err := a.manager.Signer.SignNode(a.csr, n.ID)
 	if err != nil {
 		return nil, err
@@ -358,7 +313,7 @@ func (a *admission) admit(ctx context.Context, token *Token, n Node, head uint64
 	n.SourceAddr, n.FormerAddr = netip.Addr{}, netip.Addr{}
 	token.UsedAt, token.UsedBy, token.KeyHash, token.NodeID = a.now, a.remote.String(), a.keyHash[:], n.ID
 	id := a.manager.CurrentIdentity()
-	a.node = n
+	a.node = n.Node
 	a.answer = JoinAnswer{
 		NodeID: n.ID, Name: n.Name, ClusterID: id.ClusterID, ClusterName: id.ClusterName,
 		Certificate: certificatePEM(cert),
@@ -366,5 +321,5 @@ func (a *admission) admit(ctx context.Context, token *Token, n Node, head uint64
 		Start: n.Start, Left: notReplayed, Missed: a.answer.Missed, Checks: a.answer.Checks,
 	}
 	token.Answer, err = json.Marshal(a.answer)
-	return []Node{n}, err
+	return &n, err
 }

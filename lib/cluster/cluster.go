@@ -5,6 +5,7 @@
 //
 //	admit.go, certificate.go  who may join, and with which certificate
 //	poll.go, view.go          what a node gets: records of the log, orders, its profile
+//	place.go                  what a former manager runs when it is a node again
 //	diverged.go, successor.go nodes and managers whose logs differ after a restore
 //	roll.go                   rolling entries: some nodes at a time
 //	reload.go, jobs.go        which server may reload its web server, or run the jobs of sites
@@ -51,7 +52,7 @@ type Identity struct {
 	Role        Role
 	ClusterID   string // 16 hexadecimal digits, never changes
 	ClusterName string
-	NodeID      string           // with RoleNode
+	NodeID      string           // this server's ID, which it keeps in every role
 	Name        string           // this server's name in the cluster
 	MachineID   string           // as it was at setup
 	Manager     netip.AddrPort   // of the API: quorum IP and port
@@ -59,7 +60,7 @@ type Identity struct {
 	Address     netip.Addr       // this server's own address, not the quorum IP
 	LogKey      []byte           // Ed25519 public key that signs the log's head
 	Signs       bool             // with RoleNode: the manager signs its answers, see Verifier
-	Start       uint64           // with RoleNode: the first entry queued for it
+	Start       uint64           // the first entry queued for it
 	Recovery    string           // with RoleManager: age recipient of backups
 	SetupAt     time.Time
 }
@@ -113,6 +114,9 @@ const (
 	Leaving Membership = "leaving" // the manager has ordered it to leave, and it has not left yet
 	Left    Membership = "left"    // its own reset removed it
 	Deleted Membership = "deleted" // the manager removed it
+
+	// Managing is the manager's, and that of a manager that was replaced and has not rejoined yet.
+	Managing Membership = "manager"
 )
 
 // InCluster reports whether the manager still serves the node: it is a member, or leaving.
@@ -129,6 +133,7 @@ type Node struct {
 	Certificate Certificate // the last one signed
 	Rekey       string      // the key that it has to replace (pki.PinOf), "" for none
 	Start       uint64      // the first entry queued for it; before that it replays the baseline
+	Rejoined    uint64      // the end of the log when it last joined again, or 0
 	JoinedAt    time.Time
 	EndedAt     time.Time // when it left or was deleted; with Leaving, when it was ordered to
 	EndedBy     string
@@ -332,6 +337,7 @@ type Registration struct {
 	SourceAddr    netip.Addr // the source address of a recent poll; not valid: unknown
 	FormerAddr    netip.Addr // the shares are also exported to this address; not valid: none
 	Start         uint64
+	Rejoined      uint64
 	EndedAt       time.Time
 	EndedBy       string
 	LastSeen      time.Time

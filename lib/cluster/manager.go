@@ -40,7 +40,7 @@ type Store interface {
 	PositionAt(ctx context.Context, seq uint64) (queue.Position, error)
 	CountBetween(ctx context.Context, after, last uint64) (uint64, error) // without changes of the state
 	NotInherited(ctx context.Context, id string, start uint64, each func(*queue.Record) error) error
-	Superseded(ctx context.Context, start uint64) (map[uint64]bool, error)
+	Past(ctx context.Context, n *Registration) (*Past, error)
 	Registrations(ctx context.Context) ([]Registration, error)
 	Statuses(ctx context.Context) ([]Node, error)
 	Rolls(ctx context.Context) ([]Roll, error)
@@ -64,9 +64,16 @@ type Store interface {
 	Admit(ctx context.Context, tokenID string, decide Decide) error
 }
 
-// Decide returns the nodes to store for a token, the new one last, or none to change
-// nothing. It sets the token's Used fields. The token is nil if there is none of that id.
-type Decide func(token *Token, nodes []Node, head uint64) ([]Node, error)
+// Decide returns the node to store for a token, or nil to change nothing. It sets the token's Used fields. The token is
+// nil if there is none of that id.
+type Decide func(token *Token, servers []Node, head uint64) (*Admitted, error)
+
+// Admitted is a server that has joined.
+type Admitted struct {
+	Node
+	Resume      Resume
+	Reinstalled bool // the cluster knows it, but it starts with the baseline like a new node
+}
 
 // Times of the manager.
 const (

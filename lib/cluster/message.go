@@ -331,6 +331,7 @@ type Record struct {
 	Hash    []byte `json:"hash"`
 	Body    []byte `json:"body,omitempty"`
 	Erased  bool   `json:"erased,omitempty"`
+	Done    bool   `json:"done,omitempty"`
 }
 
 // WirePage returns the records as in a message.
@@ -340,7 +341,7 @@ func WirePage(records []queue.Record) []Record {
 		r := &records[i]
 		out[i] = Record{
 			Epoch: r.Epoch, Seq: r.Seq, Kind: uint8(r.Kind), Targets: r.Targets,
-			Digest: r.Digest[:], Hash: r.Hash[:], Body: r.Body, Erased: r.Erased,
+			Digest: r.Digest[:], Hash: r.Hash[:], Body: r.Body, Erased: r.Erased, Done: r.Done,
 		}
 	}
 	return out
@@ -359,7 +360,7 @@ func queuePage(records []Record, sig []byte) *queue.Page {
 	for i, w := range records {
 		r := &page.Records[i]
 		r.Epoch, r.Seq, r.Kind = w.Epoch, w.Seq, queue.Kind(w.Kind)
-		r.Targets, r.Body, r.Erased = w.Targets, w.Body, w.Erased
+		r.Targets, r.Body, r.Erased, r.Done = w.Targets, w.Body, w.Erased, w.Done
 		copy(r.Digest[:], w.Digest)
 		copy(r.Hash[:], w.Hash)
 	}
@@ -434,6 +435,10 @@ type JoinRequest struct {
 	Ignore  []string   `json:"ignore,omitempty"` // failed checks that the operator ignores
 
 	Installs bool `json:"installs,omitempty"` // its version has iwx-cluster-setup install
+
+	// A server that joins again with its state says where it is in the queue.
+	Start  uint64         `json:"start,omitempty"`
+	Former *FormerManager `json:"former,omitempty"`
 
 	Begun time.Time `json:"-"` // on the manager: when the request began to arrive; zero: now
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -32,7 +33,7 @@ type presence struct {
 	jobs         bool   // it can run the jobs of sites, by its last poll
 	nonce        string // for the node's next proof; "" for none
 
-	superseded map[uint64]bool // the pushes that it does not need, while it fetches the baseline
+	past *Past // while it fetches the records from before it joined
 
 	complained time.Time // of the last log message about a refusal
 }
@@ -325,22 +326,13 @@ func (m *Manager) page(ctx context.Context, v *view, n *Registration, after uint
 		a.Orders.Detail = fmt.Sprintf("the manager's log no longer has the entries after %d", after)
 		return nil
 	}
-	superseded, err := m.superseded(ctx, n, after)
+	past, err := m.past(ctx, n, after)
 	if err != nil {
 		return err
 	}
 	forNode := make([]queue.Record, len(records))
 	for i, r := range records {
-		if superseded[r.Seq] {
-			r.Body, r.Erased = nil, true // Nodes of every version pass over an erased entry.
-		}
-		if r.Kind != queue.KindEpoch && !r.IsChange() {
-			targets, err := queue.DecodeTargets(r.Targets)
-			if err != nil || !targets.Include(n.ID, n.Start, r.Seq) {
-				r.Body = nil
-			}
-		}
-		forNode[i] = r
+		forNode[i] = recordFor(n, r, past)
 	}
 	last := forNode[len(forNode)-1].Position()
 	a.Page, a.More, a.Sig = WirePage(forNode), last.Seq < v.head.Seq, v.sig
@@ -350,25 +342,44 @@ func (m *Manager) page(ctx context.Context, v *view, n *Registration, after uint
 	return nil
 }
 
-// superseded returns the pushes to withhold from a node that has the records up to number after. It reads the baseline
-// once for all pages.
-func (m *Manager) superseded(ctx context.Context, n *Registration, after uint64) (pushes map[uint64]bool, err error) {
+// recordFor returns a record as the node n gets it. past is nil if the record follows the node's joining.
+func recordFor(n *Registration, r queue.Record, past *Past) queue.Record {
+	if r.Kind == queue.KindEpoch || r.IsChange() {
+		return r
+	}
+	targets, err := queue.DecodeTargets(r.Targets)
+	switch {
+	case err != nil:
+		r.Body = nil
+	case !targets.Include(n.ID, n.Start, r.Seq):
+		// A node of an earlier version would expect the entries that name its former installation.
+		namesNode := targets.Scope == queue.ScopeNodes && slices.Contains(targets.Nodes, n.ID)
+		r.Body, r.Erased = nil, r.Erased || namesNode
+	case past != nil && r.Kind == queue.KindCommand:
+		past.mark(&r, targets, n)
+	}
+	return r
+}
+
+// past returns the Past of a node that has the records up to number after, or nil if it has all from before it joined.
+// It reads the state once for all pages.
+func (m *Manager) past(ctx context.Context, n *Registration, after uint64) (past *Past, err error) {
 	p := m.presence(n.ID)
 	p.mu.Lock()
-	pushes, p.superseded = p.superseded, nil
+	past, p.past = p.past, nil
 	p.mu.Unlock()
-	if after+1 >= n.Start {
+	if after+1 >= n.Start && after >= n.Rejoined {
 		return nil, nil
 	}
-	if after == 0 || pushes == nil {
-		if pushes, err = m.Store.Superseded(ctx, n.Start); err != nil {
+	if after == 0 || past == nil {
+		if past, err = m.Store.Past(ctx, n); err != nil {
 			return nil, err
 		}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.superseded = pushes
-	return pushes, nil
+	p.past = past
+	return past, nil
 }
 
 func (m *Manager) records(ctx context.Context, v *view, after uint64) ([]queue.Record, error) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/api"
 	"iwx/lib/queue"
 )
 
@@ -26,21 +27,19 @@ func TestRejoin(t *testing.T) {
 			t.Errorf("stored: %+v", n)
 		}
 
+		old, err := api.ParseCertificate(whole.answer.Certificate)
+		must(t, err)
 		bare := l.server() // a new machine under the old name
 		l.mustJoin(bare, l.invite("web1", rejoin))
-		if bare.id == s.id || bare.answer.Start != 2 {
-			t.Errorf("without its state it is %s and starts at %d, want another id at 2", bare.id, bare.answer.Start)
+		if bare.id != s.id || bare.answer.Start != 2 {
+			t.Errorf("without its state it is %s and starts at %d, want the same ID at 2", bare.id, bare.answer.Start)
 		}
 		if !slices.Equal(bare.answer.Missed, []uint64{1}) {
 			t.Errorf("it is told that it misses entries %v, want 1", bare.answer.Missed)
 		}
-		at := stamped()
-		if n := l.node(s); n.Membership != cluster.Deleted {
-			t.Errorf("the place that was lost is %+v", n)
+		if err := l.Authenticate(t.Context(), s.id, old); cluster.ReasonOf(err) != cluster.RefusedReplaced {
+			t.Errorf("the machine that it has replaced gets %v, want a refusal", err)
 		}
-		_, err := l.pollAt(t.Context(), s, queue.Position{}, 0)
-		refused(t, err, cluster.RefusedDeleted, "node web1 was deleted from the cluster at "+at+" by joining again without its state",
-			"make this a standalone server again: iwx-cluster-setup reset")
 	})
 }
 

@@ -205,6 +205,9 @@ func (v *view) member(id string) (Registration, error) {
 	switch n.Membership {
 	case Member, Leaving:
 		return n, nil
+	case Managing:
+		return n, Refuse(RefusedReplaced, fmt.Sprintf(hintNewToken+" --rejoin\nthen, on this server: iwx-cluster-setup node", n.Name),
+			"%s has been the manager since it had this certificate; this server may have been rolled back", n.Name)
 	case Left:
 		return n, Refuse(RefusedDeleted, "leave this cluster: iwx-cluster-setup reset",
 			"node %s left the cluster at %s", n.Name, stamp(n.EndedAt))

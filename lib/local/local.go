@@ -255,17 +255,17 @@ func LastContact(began, seen, silent, now time.Time) time.Time {
 	return now
 }
 
-// NodeNames returns the names of the nodes by id, also of former ones, as in "web1 (deleted)".
+// NodeNames returns the names of the servers by id, also of former ones, as in "web1 (deleted)".
 func (s *Server) NodeNames(ctx context.Context) (map[string]string, error) {
 	names := map[string]string{}
 	if !s.IsManager() {
 		names[s.Identity.NodeID] = s.Identity.Name
 		return names, nil
 	}
-	nodes, err := s.Store.Nodes(ctx)
+	nodes, err := s.Store.Servers(ctx)
 	for _, n := range nodes {
 		names[n.ID] = n.Name
-		if !n.Membership.InCluster() {
+		if n.Membership == cluster.Left || n.Membership == cluster.Deleted {
 			names[n.ID] += " (" + string(n.Membership) + ")"
 		}
 	}

@@ -120,7 +120,7 @@ func Members() Targets { return Targets{Scope: ScopeMembers} }
 func Nodes(ids ...string) Targets { return Targets{Scope: ScopeNodes, Nodes: lists.Unique(ids)} }
 
 // Include reports whether the entry numbered seq is for the node whose first
-// own entry is start.
+// own entry is start. An entry that names the node before that was for an earlier installation of the server.
 func (t Targets) Include(node string, start, seq uint64) bool {
 	switch t.Scope {
 	case ScopeMembers:
@@ -129,7 +129,7 @@ func (t Targets) Include(node string, start, seq uint64) bool {
 		return true
 	case ScopeNodes:
 		_, found := slices.BinarySearch(t.Nodes, node)
-		return found
+		return found && start <= seq
 	}
 	return false
 }
@@ -152,6 +152,7 @@ type Record struct {
 	Body    []byte // nil when withheld from this node, or erased
 	Erased  bool   // the body is gone: it was sensitive, and everyone has it
 	Stub    []byte // of an erased command: who queued it and when, by Command.Stub
+	Done    bool   // in a page for a former manager: it has dealt with this entry before it rejoined
 }
 
 // Position returns the record's place.

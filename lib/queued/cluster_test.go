@@ -68,8 +68,8 @@ func (c *testCluster) addNode(t *testing.T, ca *pki.CA, id cluster.Identity, i i
 	must(t, store.Close())
 	token := cluster.Token{ID: id.NodeID, Name: id.Name, Hash: []byte{1}, From: cluster.FromBeginning, CreatedAt: time.Now(), ExpiresAt: time.Now().Add(time.Hour)}
 	must(t, c.store.AddToken(t.Context(), &token))
-	must(t, c.store.Admit(t.Context(), token.ID, func(*cluster.Token, []cluster.Node, uint64) ([]cluster.Node, error) {
-		return []cluster.Node{{ID: id.NodeID, Name: id.Name, Membership: cluster.Member, MachineID: id.NodeID, Start: 1, JoinedAt: time.Now()}}, nil
+	must(t, c.store.Admit(t.Context(), token.ID, func(*cluster.Token, []cluster.Node, uint64) (*cluster.Admitted, error) {
+		return &cluster.Admitted{Node: cluster.Node{ID: id.NodeID, Name: id.Name, Membership: cluster.Member, MachineID: id.NodeID, Start: 1, JoinedAt: time.Now()}}, nil
 	}))
 	c.nodes, c.ids = append(c.nodes, root), append(c.ids, id.NodeID)
 }

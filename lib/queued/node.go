@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"time"
@@ -38,7 +37,6 @@ import (
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/suite"
-	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
 
@@ -73,7 +71,7 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 		return nil, err
 	}
 	d.reloader.Turns.Ask = n.client.Reload
-	if n.runner, err = d.newRunner(); err != nil {
+	if n.runner, err = replay.NewRunner(d.Paths); err != nil {
 		return nil, err
 	}
 	facts, err := host.Read(d.Root)
@@ -163,21 +161,6 @@ func (n *nodeDaemon) extend(s *cluster.Status) {
 	if count := n.panics.Count(); count.Panics > 0 {
 		s.Panics = &count
 	}
-}
-
-// newRunner returns the runner of commands: as units if systemd is PID 1, else as children of this
-// process. A server with a root directory of its own uses children too, since other servers on the
-// machine have entries with the same numbers.
-func (d *daemonBase) newRunner() (*attempt.Shims, error) {
-	libexec, err := host.LibexecDir()
-	if err != nil {
-		return nil, err
-	}
-	shim := filepath.Join(libexec, "iwx-attempt")
-	if d.HasSystemd() {
-		return attempt.NewUnit(d.Attempts, shim, systemd.NewTransient())
-	}
-	return attempt.NewChild(d.Attempts, shim)
 }
 
 // nodeGrace is the time that the goroutines of a node's daemon have to end. A goroutine that reads the share

@@ -83,7 +83,7 @@ func (d *daemonBase) resolver() *replay.Resolver {
 	return &replay.Resolver{Root: d.Root, Node: d.Identity.Name, Program: program}
 }
 
-// newStreamer is newRunner for iwx-node exec. Its files are in the run directory, so that it works with a full disk.
+// newStreamer is replay.NewRunner for iwx-node exec. Its files are in the run directory, so that it works with a full disk.
 func (d *daemonBase) newStreamer() (*attempt.Streamer, error) {
 	libexec, err := host.LibexecDir()
 	if err != nil {

@@ -53,6 +53,18 @@ func (s *Store) sitesHere(ctx context.Context, where string) ([]SiteHere, error)
 	return getAll(ctx, s, func(here *SiteHere) []any { return []any{&here.WebServer, asSpec(&here.Spec)} }, `SELECT server, spec FROM site_here WHERE `+where+` ORDER BY domain`)
 }
 
+// SetSitesHere records the sites that a former manager has, in its new state as a node. Repeating it is safe.
+func (s *Store) SetSitesHere(ctx context.Context, sites []SiteHere) error {
+	return s.update(ctx, func(t *tx) error {
+		for _, here := range sites {
+			if err := t.putHere([]site.Spec{here.Spec}, here.WebServer); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
 // putHere records the specs that this server has applied. It removes sites that are Deleted.
 func (t *tx) putHere(specs []site.Spec, webServer string) error {
 	for i := range specs {

@@ -149,13 +149,21 @@ func (s *Store) SaveReport(ctx context.Context, node string, seen time.Time, sta
 	var erased int64
 	err := s.update(ctx, func(t *tx) (err error) {
 		done := status.Done
+		var rejoined uint64
 		for i := range attempts {
 			firstRun, err := t.saveReported(node, &attempts[i])
 			if err != nil {
 				return err
 			}
 			// The node has run this entry a second time, so it had gone back to before it.
-			if !firstRun {
+			if firstRun {
+				continue
+			}
+			// That is expected of a server that has joined again without its state.
+			if err := t.row(`SELECT rejoined FROM node WHERE id = ?`, []any{node}, []any{&rejoined}); err != nil {
+				return err
+			}
+			if attempts[i].Seq > rejoined {
 				done = min(done, attempts[i].Seq-1)
 			}
 		}
@@ -315,14 +323,16 @@ func (t *tx) saveAttempt(node, boot string, a *cluster.Attempt) error {
 }
 
 // eraseSettled erases the bodies of the sensitive entries that every member has settled, and returns how
-// many.
+// many. A replaced manager counts as a member for as long as its token lets it rejoin.
 func (t *tx) eraseSettled() (int64, error) {
 	var oldest sql.NullInt64
 	if err := t.row(`SELECT min(seq) FROM log WHERE sensitive = 1 AND erased = 0`, nil, []any{&oldest}); err != nil || !oldest.Valid {
 		return 0, err
 	}
 	var settled sql.NullInt64
-	err := t.row(`SELECT min(coalesce(json_extract(status, '$.done'), 0)) FROM node WHERE membership = 'member'`, nil, []any{&settled})
+	err := t.row(`SELECT min(coalesce(json_extract(status, '$.done'), 0)) FROM node WHERE membership = 'member'
+		OR membership = 'manager' AND name IN (SELECT name FROM token WHERE used_at = 0 AND revoked_at = 0 AND expires_at > unixepoch() * 1000)`,
+		nil, []any{&settled})
 	if err != nil || !settled.Valid || settled.Int64 < oldest.Int64 {
 		return 0, err
 	}

@@ -22,8 +22,8 @@ func withNodes(t *testing.T, ids ...string) *state.Store {
 	for _, id := range ids {
 		token := &cluster.Token{ID: "t" + id, Name: id, Hash: []byte{1}, From: cluster.FromNow, CreatedAt: at(1), ExpiresAt: at(2)}
 		must(t, s.AddToken(t.Context(), token))
-		must(t, s.Admit(t.Context(), token.ID, func(token *cluster.Token, _ []cluster.Node, _ uint64) ([]cluster.Node, error) {
-			return []cluster.Node{{ID: id, Name: id, Membership: cluster.Member, MachineID: id, Start: 1, JoinedAt: at(1)}}, nil
+		must(t, s.Admit(t.Context(), token.ID, func(token *cluster.Token, _ []cluster.Node, _ uint64) (*cluster.Admitted, error) {
+			return &cluster.Admitted{Node: cluster.Node{ID: id, Name: id, Membership: cluster.Member, MachineID: id, Start: 1, JoinedAt: at(1)}}, nil
 		}))
 	}
 	for i := range 3 {
@@ -65,8 +65,8 @@ func TestNothingIsQueuedMeanwhile(t *testing.T) {
 			return err
 		},
 		"join": func(s *state.Store) error {
-			return s.Admit(t.Context(), "late", func(*cluster.Token, []cluster.Node, uint64) ([]cluster.Node, error) {
-				return []cluster.Node{{ID: "c", Name: "c", Membership: cluster.Member, MachineID: "c", Start: 5}}, nil
+			return s.Admit(t.Context(), "late", func(*cluster.Token, []cluster.Node, uint64) (*cluster.Admitted, error) {
+				return &cluster.Admitted{Node: cluster.Node{ID: "c", Name: "c", Membership: cluster.Member, MachineID: "c", Start: 5}}, nil
 			})
 		},
 		"sites": func(s *state.Store) error {

@@ -43,8 +43,8 @@ func newTemplate(t *testing.T) *template {
 		}
 	}
 	must(s.AddToken(t.Context(), &cluster.Token{ID: "t", Name: "stays", Hash: []byte{1}, CreatedAt: time.UnixMilli(1), ExpiresAt: time.UnixMilli(2)}))
-	must(s.Admit(t.Context(), "t", func(*cluster.Token, []cluster.Node, uint64) ([]cluster.Node, error) {
-		return []cluster.Node{{ID: "stays", Name: "stays", Membership: cluster.Member, MachineID: "stays", Start: 1}}, nil
+	must(s.Admit(t.Context(), "t", func(*cluster.Token, []cluster.Node, uint64) (*cluster.Admitted, error) {
+		return &cluster.Admitted{Node: cluster.Node{ID: "stays", Name: "stays", Membership: cluster.Member, MachineID: "stays", Start: 1}}, nil
 	}))
 	must(s.BeginChanges(t.Context(), testKey, []byte("sealed"), ""))
 	path := filepath.Join(dir, "template")

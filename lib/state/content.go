@@ -49,7 +49,7 @@ var contents = [...]content{
 	{
 		table: "node",
 		carried: "id name membership address former machine_id facts cert_serial cert_expires cert_key former_serial last_expiry" +
-			" rekey shares_key proves serves_mail start joined_at ended_at ended_by paused stop_seq stop_by",
+			" rekey shares_key proves serves_mail start joined_at ended_at ended_by paused stop_seq stop_by rejoined resume",
 		measured: "last_seen silent_since heard_since connects refused status facts_at fetched awaited went_back tail" +
 			" retry retry_seq look trial logs",
 		why: "nodes report where they are; requests to them are made again, with numbers by the time of day",
@@ -58,6 +58,9 @@ var contents = [...]content{
 		table:   "token",
 		carried: "id name hash address start_from rejoin standby created_at expires_at revoked_at used_at used_by key_hash node answer",
 	},
+	{table: "term", local: "epoch server", why: "each restore and promotion adds its own to those in the backup"},
+	{table: "backlog", local: "id start seen entries begun", why: "what this server has not run"},
+	{table: "ran_on_manager", carried: "seq"},
 	{table: "roll", carried: "seq"},
 	{table: "turn", carried: "seq node stage since drained pools left"},
 	{table: "backup", local: "id name size sha256 at standby", why: "its file is on this server; with each backup, the log would go on after what is in it"},

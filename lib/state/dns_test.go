@@ -50,8 +50,8 @@ func TestTransferKeys(t *testing.T) {
 		{"an earlier version", shares(true), true},
 		{"its upgrade", shares(false), true},
 		{"joining again", func() error {
-			return s.Admit(t.Context(), "kn1", func(*cluster.Token, []cluster.Node, uint64) ([]cluster.Node, error) {
-				return []cluster.Node{member("n1", "web1")}, nil
+			return s.Admit(t.Context(), "kn1", func(*cluster.Token, []cluster.Node, uint64) (*cluster.Admitted, error) {
+				return &cluster.Admitted{Node: member("n1", "web1")}, nil
 			})
 		}, true},
 		{"deletion", func() error { return s.EndMembership(t.Context(), "n1", cluster.Deleted, "root", at(1)) }, true},

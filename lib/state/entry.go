@@ -83,7 +83,7 @@ func (s *Store) CountEntries(ctx context.Context, f EntryFilter) (n int, err err
 }
 
 // NotInherited calls each with the commands for node id that a replacement server without the node's state
-// does not replay: all except the baseline and voided entries. start is the node's first own entry.
+// does not replay: all except the baseline, voided entries, and those that it has queued as the manager. start is the node's first own entry.
 func (s *Store) NotInherited(ctx context.Context, id string, start uint64, each func(*queue.Record) error) error {
 	void := map[uint64]bool{}
 	voids, err := s.Voids(ctx, 1, math.MaxInt64)
@@ -95,8 +95,15 @@ func (s *Store) NotInherited(ctx context.Context, id string, start uint64, each 
 			void[v.Seq] = true
 		}
 	}
+	terms, err := s.Terms(ctx)
+	if err != nil {
+		return err
+	}
 	return s.Entries(ctx, EntryFilter{Kind: queue.KindCommand, Matches: func(r *queue.Record) bool {
 		targets, err := queue.DecodeTargets(r.Targets)
+		if terms.ManagerIn(r.Epoch) == id {
+			return false
+		}
 		return err == nil && !void[r.Seq] && targets.Scope != queue.ScopeBaseline && targets.Include(id, start, r.Seq)
 	}}, each)
 }

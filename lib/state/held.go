@@ -55,7 +55,11 @@ func (s *Store) Release(ctx context.Context, id int64, sensitive bool) (op queue
 		if err != nil {
 			return queue.OpID{}, err
 		}
-		return t.appendNew([]Draft{{Kind: queue.KindCommand, Targets: h.Targets, Body: h.Body, Sensitive: sensitive}})
+		op, err := t.appendNew([]Draft{{Kind: queue.KindCommand, Targets: h.Targets, Body: h.Body, Sensitive: sensitive}})
+		if err != nil {
+			return op, err
+		}
+		return op, t.exec(`INSERT OR IGNORE INTO ran_on_manager VALUES (?)`, op.Seq)
 	})
 }
 

@@ -36,7 +36,7 @@ func (s *Store) Prune(ctx context.Context, before time.Time, keep int) (pruned i
 	err = s.view(ctx, func(t *tx) (err error) {
 		nodes, err = all(t, column[string], attemptNodes)
 		if err == nil {
-			gone, err = all(t, column[string], `SELECT id FROM node WHERE NOT `+belongs)
+			gone, err = all(t, column[string], `SELECT id FROM node WHERE membership IN ('left', 'deleted')`)
 		}
 		return err
 	})

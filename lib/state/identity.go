@@ -28,7 +28,8 @@ func (s *Store) Identity(ctx context.Context) (*cluster.Identity, error) {
 func (t *tx) identity() (*cluster.Identity, error) {
 	var id cluster.Identity
 	var others string
-	err := t.row(`SELECT role, cluster_id, cluster_name, node_id, name, machine_id, manager, others, address, log_key, signs, start, recovery, setup_at FROM identity`, nil,
+	err := t.row(`SELECT role, cluster_id, cluster_name, coalesce(`+managerID+`, node_id), name, machine_id, manager, others, address,
+		log_key, signs, coalesce((SELECT start FROM backlog), start), recovery, setup_at FROM identity`, nil,
 		[]any{&id.Role, &id.ClusterID, &id.ClusterName, &id.NodeID, &id.Name, &id.MachineID, asAddr(&id.Manager), &others, asAddr(&id.Address), &id.LogKey, &id.Signs, &id.Start, &id.Recovery, asTime(&id.SetupAt)})
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil, fault.Hint(fault.New(fault.Failed, "this server is not part of a cluster yet: %w", ErrNotSetUp),
@@ -45,20 +46,27 @@ func (t *tx) identity() (*cluster.Identity, error) {
 	return &id, nil
 }
 
-// SetIdentity replaces this server's identity. On a manager it begins the first epoch, on a
-// node the journal.
+// SetIdentity replaces this server's identity. On a new manager it begins the first epoch and term, on a
+// node the journal. A manager's NodeID and Start are ignored: they follow from its term.
 func (s *Store) SetIdentity(ctx context.Context, id *cluster.Identity) error {
 	return s.update(ctx, func(t *tx) error {
+		nodeID, start := id.NodeID, id.Start
+		if id.Role == cluster.RoleManager {
+			nodeID, start = "", 0
+		}
 		err := t.exec(`INSERT OR REPLACE INTO identity
 			(id, role, cluster_id, cluster_name, node_id, name, machine_id, manager, others, address, log_key, signs, start, recovery, setup_at)
 			VALUES (1, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`,
-			string(id.Role), id.ClusterID, id.ClusterName, id.NodeID, id.Name, id.MachineID, id.Manager.String(), addressesText(id.Others), addr(id.Address),
-			append([]byte{}, id.LogKey...), id.Signs, id.Start, id.Recovery, millis(id.SetupAt)) // not nil: that is NULL
+			string(id.Role), id.ClusterID, id.ClusterName, nodeID, id.Name, id.MachineID, id.Manager.String(), addressesText(id.Others), addr(id.Address),
+			append([]byte{}, id.LogKey...), id.Signs, start, id.Recovery, millis(id.SetupAt)) // not nil: that is NULL
 		if err != nil {
 			return err
 		}
 		if id.Role == cluster.RoleManager {
-			return t.exec(`INSERT OR IGNORE INTO epoch (epoch, since) VALUES (1, 1)`)
+			if err := t.exec(`INSERT OR IGNORE INTO epoch (epoch, since) VALUES (1, 1)`); err != nil {
+				return err
+			}
+			return t.beginFirstTerm(id)
 		}
 		return t.execAll([]string{`INSERT OR IGNORE INTO journal (id) VALUES (1)`, `INSERT OR IGNORE INTO contact (id) VALUES (1)`})
 	})

@@ -94,7 +94,6 @@ func (j *Journal) Ahead(ctx context.Context, limit int) ([]replay.Pending, error
 // Later calls next with each command that this node is going to run after entry seq, in order. It stops when
 // next returns false, and at a record that cannot be read.
 func (j *Journal) Later(ctx context.Context, seq uint64, next func(*queue.Command) bool) error {
-	const noLimit = -1
 	return j.eachAhead(ctx, `NOT `+isChange, seq, noLimit, func(rec *queue.Record, p replay.Pending) error {
 		if !p.Unreadable && (!p.Addressed || p.Void != "" || p.Erased) {
 			return nil
@@ -105,6 +104,9 @@ func (j *Journal) Later(ctx context.Context, seq uint64, next func(*queue.Comman
 		return nil
 	})
 }
+
+// noLimit is the LIMIT with which SQLite returns all rows.
+const noLimit = -1
 
 // eachAhead calls do with up to limit records after number seq that are not settled and meet a condition,
 // in order, until it returns errStop.
@@ -145,6 +147,13 @@ func (j *Journal) Commit(ctx context.Context, c *replay.Changes) error {
 			}
 			if err := t.insertRecord(r, r.IsSensitive(), sig); err != nil {
 				return err
+			}
+			if r.Done {
+				err := t.exec(`INSERT OR IGNORE INTO void (seq, node, disposition, who, reason, at, record) VALUES (?1, ?2, ?3, 'iwx', ?4, 0, ?1)`,
+					r.Seq, j.node, string(queue.Completed), "settled before this server rejoined")
+				if err != nil {
+					return err
+				}
 			}
 			if !r.IsChange() {
 				continue

@@ -5,17 +5,25 @@ import (
 	"database/sql"
 	"errors"
 	"slices"
-	"time"
 
-	"iwx/lib/cluster"
 	"iwx/lib/lb"
 )
 
 // Balancing returns the configuration of load balancing, the zero Setup if there is none.
 func (s *Store) Balancing(ctx context.Context) (lb.Setup, error) { return get(ctx, s, (*tx).balancing) }
 
-// balancing returns the setup of load balancing, with virtual IPs and policies sorted by address and port.
-func (t *tx) balancing() (setup lb.Setup, err error) {
+// balancing returns the setup of load balancing as it applies with this server as the manager.
+func (t *tx) balancing() (lb.Setup, error) {
+	stored, err := t.storedBalancing()
+	if err != nil {
+		return stored, err
+	}
+	manager, err := t.managerID()
+	return stored.ForManager(manager), err
+}
+
+// storedBalancing returns the setup of load balancing, with virtual IPs and policies sorted by address and port.
+func (t *tx) storedBalancing() (setup lb.Setup, err error) {
 	err = t.row(`SELECT engine, external, stopped FROM balancing`, nil, []any{&setup.Engine, &setup.External, &setup.Stopped})
 	if err != nil && !errors.Is(err, sql.ErrNoRows) {
 		return setup, err
@@ -59,13 +67,20 @@ func (s *Store) RoutedSites(ctx context.Context, setup *lb.Setup) (*lb.Sites, er
 
 // Drained returns the ids of the servers that get no new connections for any service.
 func (s *Store) Drained(ctx context.Context) (map[string]bool, error) {
-	list, err := get(ctx, s, (*tx).drains)
 	servers := map[string]bool{}
-	for _, d := range list {
-		if d.Service == "" {
-			servers[d.Server] = true
+	err := s.view(ctx, func(t *tx) error {
+		drains, err := t.drains()
+		if err != nil || len(drains) == 0 {
+			return err
 		}
-	}
+		manager, err := t.managerID()
+		for _, d := range (lb.Setup{Drains: drains}).ForManager(manager).Drains {
+			if d.Service == "" {
+				servers[d.Server] = true
+			}
+		}
+		return err
+	})
 	return servers, err
 }
 
@@ -73,84 +88,67 @@ func (s *Store) Drained(ctx context.Context) (map[string]bool, error) {
 // fails, nothing changes.
 func (s *Store) ChangeBalancing(ctx context.Context, fn func(lb.Setup) (lb.Setup, error)) error {
 	return s.update(ctx, func(t *tx) error {
-		old, err := t.balancing()
+		stored, err := t.storedBalancing()
 		if err != nil {
 			return err
 		}
-		setup, err := fn(old)
+		current, err := t.balancing() // fn may change it in place
 		if err != nil {
 			return err
 		}
-		// Replace all rows: there are only a few.
-		err = t.execAll([]string{`DELETE FROM policy`, `DELETE FROM vip`, `DELETE FROM drain`}) // policies refer to virtual IPs
+		changed, err := fn(current)
 		if err != nil {
 			return err
 		}
-		err = t.exec(`INSERT INTO balancing (id, engine, external, stopped) VALUES (1, ?, ?, ?)
-			ON CONFLICT DO UPDATE SET engine = excluded.engine, external = excluded.external, stopped = excluded.stopped`,
-			setup.Engine, setup.External, setup.Stopped)
-		for _, v := range setup.VIPs {
-			if err == nil {
-				err = t.exec(`INSERT INTO vip (addr, added_at) VALUES (?, ?)`, v.Addr.String(), millis(v.AddedAt))
-			}
+		manager, err := t.managerID()
+		if err != nil {
+			return err
 		}
-		for i := range setup.Policies {
-			if p := &setup.Policies[i]; err == nil {
-				err = t.exec(`INSERT INTO policy (vip, port, policy) VALUES (?, ?, ?)`, p.VIP.String(), p.Port, jsonText{p})
-			}
-		}
-		if err == nil {
-			err = t.exec(`UPDATE turn SET drained = 0 WHERE drained = 1`)
-		}
-		for _, d := range setup.Drains {
-			switch {
-			case err != nil:
-				return err
-			case d.Entry != 0: // the drains of rolling entries are in the table of turns
-				err = t.exec(`UPDATE turn SET drained = 1 WHERE seq = ? AND node = ?`, d.Entry, d.Server)
-			default:
-				err = t.exec(`INSERT INTO drain (server, service, since, who) VALUES (?, ?, ?, ?)`, d.Server, d.Service, millis(d.Since), d.Who)
-			}
-		}
+		return t.saveBalancing(changed.ForStorage(manager, stored))
+	})
+}
+
+// saveBalancing replaces all rows of the setup: there are only a few.
+func (t *tx) saveBalancing(setup lb.Setup) error {
+	err := t.execAll([]string{
+		`DELETE FROM policy`, // before the virtual IPs that they refer to
+		`DELETE FROM vip`,
+		`DELETE FROM drain`,
+		`UPDATE turn SET drained = 0 WHERE drained = 1`,
+	})
+	if err != nil {
 		return err
-	})
-}
-
-// formerSuffix follows a replaced manager's name, which serves as its ID in policies until it rejoins.
-const formerSuffix = "(replaced)"
-
-// EndPromoted is EndMembership for the node that has replaced the manager named former. If sites are routed to
-// servers, the node keeps its share, and does not inherit that manager's drains. Call it only after Recover.
-// Repeating it changes nothing.
-func (s *Store) EndPromoted(ctx context.Context, id, former, by string, at time.Time) error {
-	return s.endMembership(ctx, id, cluster.Deleted, by, at, func(t *tx) error {
-		if n, err := first(t.nodes(`WHERE id = ? AND `+belongs, id)); n == nil {
-			return err
-		}
-		if setup, err := t.balancing(); err != nil || !setup.RoutesBySite() {
-			return err
-		}
-		return errors.Join(t.moveShare(lb.ManagerID, former+formerSuffix), t.moveShare(id, lb.ManagerID),
-			t.exec(`DELETE FROM drain WHERE server = ?`, lb.ManagerID))
-	})
-}
-
-// moveShare changes a server's ID in the weights and members of the policies that route by site. A policy for the
-// manager alone stays with that role, since it would have no server left.
-func (t *tx) moveShare(from, to string) error {
-	setup, err := t.balancing()
-	for _, p := range setup.Policies {
-		if p.Scheduler != lb.BySite || slices.Equal(p.Only, []string{lb.ManagerID}) {
-			continue
-		}
-		if weight, given := p.Weights[from]; given {
-			delete(p.Weights, from)
-			p.Weights[to] = weight
-		}
-		if i := slices.Index(p.Only, from); i >= 0 {
-			p.Only[i] = to
-		}
-		err = errors.Join(err, t.exec(`UPDATE policy SET policy = ? WHERE vip = ? AND port = ?`, jsonText{p.WithDefaults()}, p.VIP.String(), p.Port))
 	}
-	return err
+	err = t.exec(`INSERT INTO balancing (id, engine, external, stopped) VALUES (1, ?, ?, ?)
+		ON CONFLICT DO UPDATE SET engine = excluded.engine, external = excluded.external, stopped = excluded.stopped`,
+		setup.Engine, setup.External, setup.Stopped)
+	if err != nil {
+		return err
+	}
+	for _, vip := range setup.VIPs {
+		if err := t.exec(`INSERT INTO vip (addr, added_at) VALUES (?, ?)`, vip.Addr.String(), millis(vip.AddedAt)); err != nil {
+			return err
+		}
+	}
+	for i := range setup.Policies {
+		policy := &setup.Policies[i]
+		err := t.exec(`INSERT INTO policy (vip, port, policy) VALUES (?, ?, ?)`, policy.VIP.String(), policy.Port, jsonText{policy})
+		if err != nil {
+			return err
+		}
+	}
+	for _, drain := range setup.Drains {
+		if err := t.saveDrain(drain); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// saveDrain stores a drain. Those of rolling entries are in the table of turns.
+func (t *tx) saveDrain(d lb.Drain) error {
+	if d.Entry != 0 {
+		return t.exec(`UPDATE turn SET drained = 1 WHERE seq = ? AND node = ?`, d.Entry, d.Server)
+	}
+	return t.exec(`INSERT INTO drain (server, service, since, who) VALUES (?, ?, ?, ?)`, d.Server, d.Service, millis(d.Since), d.Who)
 }

@@ -69,17 +69,3 @@ func TestDrainEndsWithMembership(t *testing.T) {
 	must(t, s.EndMembership(t.Context(), "n1", cluster.Deleted, "root", at(9)))
 	equal(t, "drains", balancing(t, s).Drains, web().Drains[1:])
 }
-
-func TestPromotedNodeKeepsItsShare(t *testing.T) {
-	t.Parallel()
-	s := newManager(t)
-	admit(t, s, member("n1", "web1"))
-	setup := web()
-	setup.Policies[2].Scheduler, setup.Policies[2].Weights = lb.BySite, map[string]int{"n1": 7, lb.ManagerID: 0}
-	must(t, s.ChangeBalancing(t.Context(), func(lb.Setup) (lb.Setup, error) { return setup, nil }))
-	for range 2 { // A promotion may be interrupted and repeated.
-		must(t, s.EndPromoted(t.Context(), "n1", "mgr", "root", at(9)))
-		equal(t, "weights", balancing(t, s).Policies[2].Weights, map[string]int{lb.ManagerID: 7, "mgr(replaced)": 0})
-		equal(t, "other policies", balancing(t, s).Policies[:2], setup.Policies[:2])
-	}
-}

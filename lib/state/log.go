@@ -279,9 +279,10 @@ func (s *Store) Voids(ctx context.Context, first, last uint64) ([]Void, error) {
 }
 
 // eraseSensitive erases the bodies of sensitive entries up to seq, and returns
-// how many there were.
+// how many there were. It keeps those that the manager has yet to run.
 func (t *tx) eraseSensitive(seq uint64) (int64, error) {
-	due, err := all(t, column[uint64], `SELECT seq FROM log WHERE sensitive = 1 AND erased = 0 AND seq <= ?`, seq)
+	due, err := all(t, column[uint64], `SELECT seq FROM log WHERE sensitive = 1 AND erased = 0 AND seq <= ?
+		AND seq NOT IN (SELECT value FROM backlog, json_each(entries) WHERE value IS NOT NULL)`, seq)
 	for _, seq := range due {
 		if err == nil {
 			err = t.erase(seq)

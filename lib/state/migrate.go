@@ -16,7 +16,7 @@ import (
 var migrations embed.FS
 
 // Schema is the number of the last migration.
-const Schema = 38
+const Schema = 39
 
 // secondRelease is the schema of the second release. The first one has schema 1, and those between
 // them were not released.
@@ -60,6 +60,9 @@ func (s *Store) migrate(ctx context.Context) error {
 			_, err = t.conn.raw.ExecContext(t.ctx, fmt.Sprintf("%s;\nPRAGMA user_version = %d", script, version))
 			if err == nil && version == 26 {
 				err = t.recordFormerSites()
+			}
+			if err == nil && version == 39 {
+				err = t.identifyServers()
 			}
 			t.conn.capture.begin()
 			if err == nil && version > secondRelease {

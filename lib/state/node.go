@@ -11,14 +11,14 @@ import (
 
 const nodeColumns = `id, name, membership, address, machine_id, facts, cert_serial, cert_expires, cert_key, rekey, start,
 	joined_at, ended_at, ended_by, last_seen, silent_since, refused, status, paused, retry, retry_seq, look,
-	connects, former, heard_since, facts_at, fetched`
+	connects, former, heard_since, facts_at, fetched, rejoined`
 
 func (t *tx) nodes(where string, args ...any) ([]cluster.Node, error) {
 	return all(t, func(n *cluster.Node) []any {
 		return []any{
 			&n.ID, &n.Name, &n.Membership, asAddr(&n.Address), &n.MachineID, asJSON(&n.Facts), &n.Certificate.Serial, asTime(&n.Certificate.Expires), &n.Certificate.Key, &n.Rekey, &n.Start,
 			asTime(&n.JoinedAt), asTime(&n.EndedAt), &n.EndedBy, asTime(&n.LastSeen), asTime(&n.SilentSince), &n.Refused, asJSON(&n.Status), &n.Paused, &n.Retry, &n.RetrySeq, &n.SiteCheck,
-			asAddr(&n.SourceAddr), asAddr(&n.FormerAddr), asTime(&n.ReachableSince), asTime(&n.FactsAt), &n.Fetched,
+			asAddr(&n.SourceAddr), asAddr(&n.FormerAddr), asTime(&n.ReachableSince), asTime(&n.FactsAt), &n.Fetched, &n.Rejoined,
 		}
 	}, `SELECT `+nodeColumns+` FROM node `+where, args...)
 }
@@ -32,11 +32,22 @@ func (s *Store) Members(ctx context.Context) ([]cluster.Node, error) {
 	return get(ctx, s, func(t *tx) ([]cluster.Node, error) { return t.nodes(`WHERE ` + belongs + ` ORDER BY name`) })
 }
 
-// Nodes returns every node there ever was, members first, by name.
+// Nodes returns the present and the former nodes, members first, by name. It leaves out the manager, and one that was
+// replaced and has not rejoined.
 func (s *Store) Nodes(ctx context.Context) ([]cluster.Node, error) {
 	return get(ctx, s, func(t *tx) ([]cluster.Node, error) {
-		return t.nodes(`ORDER BY NOT ` + belongs + `, name, joined_at DESC`)
+		return t.nodes(`WHERE membership <> 'manager' ORDER BY NOT ` + belongs + `, name, joined_at DESC`)
 	})
+}
+
+// Managers returns the manager, and those that were replaced and have not rejoined, as Statuses does for nodes.
+func (s *Store) Managers(ctx context.Context) ([]cluster.Node, error) {
+	return s.statuses(ctx, `membership = 'manager'`)
+}
+
+// Servers returns every server that the cluster has ever had, by name.
+func (s *Store) Servers(ctx context.Context) ([]cluster.Node, error) {
+	return get(ctx, s, func(t *tx) ([]cluster.Node, error) { return t.nodes(`ORDER BY name, joined_at DESC`) })
 }
 
 // Registrations returns what the daemon needs to know of every node there ever was,
@@ -44,13 +55,13 @@ func (s *Store) Nodes(ctx context.Context) ([]cluster.Node, error) {
 func (s *Store) Registrations(ctx context.Context) ([]cluster.Registration, error) {
 	return getAll(ctx, s, func(n *cluster.Registration) []any {
 		return []any{
-			&n.ID, &n.Name, &n.Membership, asAddr(&n.Address), &n.Start, asTime(&n.EndedAt), &n.EndedBy, asTime(&n.LastSeen),
+			&n.ID, &n.Name, &n.Membership, asAddr(&n.Address), &n.Start, &n.Rejoined, asTime(&n.EndedAt), &n.EndedBy, asTime(&n.LastSeen),
 			&n.Orders.Paused, &n.Orders.Retry, &n.Orders.RetrySeq, &n.Orders.StopSeq, &n.Orders.StopBy, &n.Orders.SiteCheck, &n.Orders.PathTest, &n.Orders.Logs,
 			asJSON(&n.Tail), asAddr(&n.SourceAddr), asAddr(&n.FormerAddr), &n.MaybeLostFrom, asJSON(&n.WentBack),
 			&n.Certificate.Serial, asTime(&n.Certificate.Expires), &n.Certificate.Key, &n.FormerSerial, asTime(&n.LastExpiry), &n.Orders.Rekey, &n.SharesKey, &n.Proves, &n.Mail, &n.MailRelay, &n.SelfTests, &n.FetchesKey, asJSON(&n.Network),
 		}
-	}, `SELECT id, name, membership, address, start, ended_at, ended_by, last_seen, paused, retry, retry_seq, stop_seq, stop_by, look, trial, logs, tail, connects, former, awaited, went_back, cert_serial, cert_expires, cert_key, former_serial, last_expiry, rekey, shares_key, proves, serves_mail > 0, serves_mail > 1, serves_mail > 2, serves_mail > 3,
-		CASE WHEN json_valid(facts) THEN coalesce(facts ->> 'network', '') ELSE '' END FROM node`)
+	}, `SELECT id, name, membership, address, start, rejoined, ended_at, ended_by, last_seen, paused, retry, retry_seq, stop_seq, stop_by, look, trial, logs, tail, connects, former, awaited, went_back, cert_serial, cert_expires, cert_key, former_serial, last_expiry, rekey, shares_key, proves, serves_mail > 0, serves_mail > 1, serves_mail > 2, serves_mail > 3,
+		CASE WHEN json_valid(facts) THEN coalesce(facts ->> 'network', '') ELSE '' END FROM node WHERE `+notActing)
 }
 
 // recordContact is SQL that records a contact with a node at ?1. Columns on the right
@@ -182,17 +193,9 @@ const startLeaving = `UPDATE node SET membership = 'leaving', ended_by = ?, ende
 // nodes. It erases sensitive entries that waited for this node alone, ends the node's drains,
 // and keeps its attempts without their outputs.
 func (s *Store) EndMembership(ctx context.Context, id string, how cluster.Membership, by string, at time.Time) error {
-	return s.endMembership(ctx, id, how, by, at, func(*tx) error { return nil })
-}
-
-// endMembership is EndMembership, with a step that runs before it in the same transaction.
-func (s *Store) endMembership(ctx context.Context, id string, how cluster.Membership, by string, at time.Time, before func(*tx) error) error {
 	var erased int64
 	err := s.update(ctx, func(t *tx) error {
 		t.allowWhileBlocked()
-		if err := before(t); err != nil {
-			return err
-		}
 		err := t.endMembership(id, string(how), by, millis(at))
 		if err == nil {
 			erased, err = t.eraseSettled()
@@ -208,15 +211,15 @@ func (s *Store) endMembership(ctx context.Context, id string, how cluster.Member
 	return err
 }
 
-// endMembership sets a node's membership to how, and removes its drains, its turns, its role as the standby
-// and its keys for zone transfers. at is in unix milliseconds.
+// endMembership sets a node's membership to how, and removes its turns, its role as the standby and its keys
+// for zone transfers. Unless it becomes the manager, its drains end too. at is in unix milliseconds.
 func (t *tx) endMembership(id, how, by string, at int64) error {
 	err := t.exec(`UPDATE node SET membership = ?, ended_by = ?, ended_at = ? WHERE id = ? AND `+belongs, how, by, at, id)
 	if err != nil {
 		return err
 	}
 	err = t.execAll([]string{
-		`DELETE FROM drain WHERE server = ?`,
+		`DELETE FROM drain WHERE server IN (SELECT id FROM node WHERE id = ? AND membership <> 'manager')`,
 		`DELETE FROM turn WHERE node = ?`,
 		endStandby,
 		`UPDATE former_manager SET listed = 0 WHERE listed AND name IN (SELECT name FROM node WHERE id = ?)`,

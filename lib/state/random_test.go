@@ -91,19 +91,22 @@ var steps = []step{
 		if err != nil {
 			return err
 		}
-		return h.s.Admit(ctx, token, func(k *cluster.Token, nodes []cluster.Node, head uint64) (list []cluster.Node, err error) {
+		return h.s.Admit(ctx, token, func(k *cluster.Token, nodes []cluster.Node, head uint64) (*cluster.Admitted, error) {
+			reinstalled := false
 			for _, n := range nodes {
 				if n.ID == id && n.Membership != cluster.Member {
 					return nil, errors.New("a former member joins with a new ID")
 				}
-				if n.Name == name && n.ID != id && n.Membership.InCluster() {
-					n.Membership, n.EndedAt, n.EndedBy = cluster.Deleted, h.tick(), "its replacement"
-					list = append(list, n)
+			}
+			for _, n := range nodes {
+				if n.Name == name && n.Membership.InCluster() {
+					id, reinstalled = n.ID, n.ID != id
 				}
 			}
 			k.UsedAt, k.UsedBy, k.KeyHash, k.NodeID, k.Answer = h.tick(), "192.0.2.7", []byte("key"), id, []byte("{}")
-			return append(list, cluster.Node{ID: id, Name: name, Membership: cluster.Member, MachineID: "m" + id, Start: head + 1, JoinedAt: h.tick(),
-				Address: netip.MustParseAddr("192.0.2.7"), Certificate: cluster.Certificate{Serial: token, Expires: h.tick(), Key: "k"}}), nil
+			node := cluster.Node{ID: id, Name: name, Membership: cluster.Member, MachineID: "m" + id, Start: head + 1, JoinedAt: h.tick(),
+				Address: netip.MustParseAddr("192.0.2.7"), Certificate: cluster.Certificate{Serial: token, Expires: h.tick(), Key: "k"}}
+			return &cluster.Admitted{Node: node, Reinstalled: reinstalled, Resume: cluster.Resume{Through: head}}, nil
 		})
 	}},
 	{"leave", func(h *history, ctx context.Context) error {

@@ -147,8 +147,8 @@ func TestRecoverKeepsDeleted(t *testing.T) {
 		}
 	}
 	must(h.s.AddToken(ctx, &cluster.Token{ID: "g", Name: "goes", Hash: []byte{1}, CreatedAt: h.tick(), ExpiresAt: h.tick()}))
-	must(h.s.Admit(ctx, "g", func(*cluster.Token, []cluster.Node, uint64) ([]cluster.Node, error) {
-		return []cluster.Node{{ID: "goes", Name: "goes", Membership: cluster.Member, MachineID: "goes", Start: 1}}, nil
+	must(h.s.Admit(ctx, "g", func(*cluster.Token, []cluster.Node, uint64) (*cluster.Admitted, error) {
+		return &cluster.Admitted{Node: cluster.Node{ID: "goes", Name: "goes", Membership: cluster.Member, MachineID: "goes", Start: 1}}, nil
 	}))
 	must(h.s.AddToken(ctx, &cluster.Token{ID: "again", Name: "goes", Rejoin: "goes", Hash: []byte{2}, CreatedAt: h.tick(), ExpiresAt: h.tick()}))
 	backup := filepath.Join(c.dir, "backup")
@@ -353,8 +353,8 @@ func stateAfterAccept(t *testing.T, dead bool) {
 	must(h.s.PutZone(t.Context(), &dns.Zone{Name: "a.example"}))
 	if dead {
 		must(h.s.AddToken(t.Context(), &cluster.Token{ID: "d", Name: "dead", Hash: []byte{1}, CreatedAt: time.UnixMilli(1), ExpiresAt: time.UnixMilli(2)}))
-		must(h.s.Admit(t.Context(), "d", func(*cluster.Token, []cluster.Node, uint64) ([]cluster.Node, error) {
-			return []cluster.Node{{ID: "dead", Name: "dead", Membership: cluster.Member, MachineID: "dead", Start: 1}}, nil
+		must(h.s.Admit(t.Context(), "d", func(*cluster.Token, []cluster.Node, uint64) (*cluster.Admitted, error) {
+			return &cluster.Admitted{Node: cluster.Node{ID: "dead", Name: "dead", Membership: cluster.Member, MachineID: "dead", Start: 1}}, nil
 		}))
 	}
 	backup := filepath.Join(c.dir, "backup")

@@ -1,4 +1,4 @@
--- Schema 38, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 39, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -71,6 +71,14 @@ CREATE TABLE attempt (
     UNIQUE (seq, node, epoch, attempt)
 ) STRICT;
 CREATE INDEX attempt_node ON attempt (node);
+
+CREATE TABLE backlog (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    start INTEGER NOT NULL,
+    seen INTEGER NOT NULL,
+    entries TEXT NOT NULL,
+    begun INTEGER NOT NULL
+) STRICT;
 
 CREATE TABLE backup (
     id INTEGER PRIMARY KEY CHECK (id = 1),
@@ -341,7 +349,9 @@ CREATE TABLE node (
     logs TEXT NOT NULL DEFAULT '',
     serves_mail INTEGER NOT NULL DEFAULT 0,
     stop_seq INTEGER NOT NULL DEFAULT 0,
-    stop_by TEXT NOT NULL DEFAULT ''
+    stop_by TEXT NOT NULL DEFAULT '',
+    rejoined INTEGER NOT NULL DEFAULT 0,
+    resume TEXT NOT NULL DEFAULT '{}'
 ) STRICT, WITHOUT ROWID;
 CREATE UNIQUE INDEX node_machine ON node (machine_id) WHERE membership IN ('member', 'leaving');
 CREATE UNIQUE INDEX node_name ON node (name) WHERE membership IN ('member', 'leaving');
@@ -373,6 +383,10 @@ CREATE TABLE profile_item (
     name TEXT NOT NULL,
     spec TEXT NOT NULL,
     UNIQUE (kind, name)
+) STRICT;
+
+CREATE TABLE ran_on_manager (
+    seq INTEGER PRIMARY KEY
 ) STRICT;
 
 CREATE TABLE reload (
@@ -497,6 +511,11 @@ CREATE TABLE takeover (
     phase TEXT NOT NULL,
     node TEXT NOT NULL,
     backup INTEGER NOT NULL
+) STRICT;
+
+CREATE TABLE term (
+    epoch INTEGER PRIMARY KEY,
+    server TEXT NOT NULL
 ) STRICT;
 
 CREATE TABLE token (

@@ -49,9 +49,9 @@ func admit(t testing.TB, s *state.Store, nodes ...cluster.Node) {
 	t.Helper()
 	for _, n := range nodes {
 		must(t, s.AddToken(t.Context(), &cluster.Token{ID: "k" + n.ID, Name: n.Name, Hash: []byte("h"), From: cluster.FromNow, CreatedAt: at(1), ExpiresAt: at(2)}))
-		must(t, s.Admit(t.Context(), "k"+n.ID, func(k *cluster.Token, _ []cluster.Node, _ uint64) ([]cluster.Node, error) {
+		must(t, s.Admit(t.Context(), "k"+n.ID, func(k *cluster.Token, _ []cluster.Node, _ uint64) (*cluster.Admitted, error) {
 			k.UsedAt, k.UsedBy, k.KeyHash, k.NodeID = at(3), "192.0.2.7", []byte("key"), n.ID
-			return []cluster.Node{n}, nil
+			return &cluster.Admitted{Node: n}, nil
 		}))
 	}
 }
@@ -66,6 +66,7 @@ func TestIdentity(t *testing.T) {
 	must(t, s.SetIdentity(t.Context(), id))
 	got, err := s.Identity(t.Context())
 	must(t, err)
+	id.NodeID = id.ClusterID // The first manager gets the cluster's ID.
 	equal(t, "identity", got, id)
 	epoch, err := s.Epoch(t.Context())
 	must(t, err)

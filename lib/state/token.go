@@ -59,7 +59,7 @@ func (s *Store) RevokeToken(ctx context.Context, id string, at time.Time) error 
 	})
 }
 
-// Admit passes a token and all nodes to decide, and stores the nodes that it returns and the used token, in
+// Admit passes a token and all nodes to decide, and stores the node that it returns and the used token, in
 // one transaction. The token is nil if there is none of that id. Other writers wait while decide runs, so it
 // must not block.
 func (s *Store) Admit(ctx context.Context, tokenID string, decide cluster.Decide) error {
@@ -68,7 +68,7 @@ func (s *Store) Admit(ctx context.Context, tokenID string, decide cluster.Decide
 		if err != nil {
 			return err
 		}
-		nodes, err := t.nodes(``)
+		nodes, err := t.nodes(`WHERE ` + notActing)
 		if err != nil {
 			return err
 		}
@@ -76,45 +76,58 @@ func (s *Store) Admit(ctx context.Context, tokenID string, decide cluster.Decide
 		if err != nil {
 			return err
 		}
-		saved, err := decide(token, nodes, head.Seq)
-		if err != nil || len(saved) == 0 {
+		admitted, err := decide(token, nodes, head.Seq)
+		if err != nil || admitted == nil {
 			return err
 		}
-		for i := range saved {
-			if err := t.saveNode(&saved[i]); err != nil {
-				return err
-			}
-			if err := t.endTransferKeys(saved[i].ID); err != nil {
-				return err
-			}
-			if !saved[i].Membership.InCluster() { // the node that replaces the standby becomes the standby
-				if err := t.exec(`UPDATE standby SET node = ?, recipient = '' WHERE node = ?`, token.NodeID, saved[i].ID); err != nil {
-					return err
-				}
-			}
-		}
-		// Only the certificate that was signed now is valid.
-		if err := t.exec(`UPDATE node SET former_serial = '', last_expiry = max(last_expiry, cert_expires), proves = ? WHERE id = ?`,
-			token.Proves, token.NodeID); err != nil {
+		if err := t.admit(admitted, token); err != nil {
 			return err
-		}
-		if err := t.moveShare(token.Name+formerSuffix, token.NodeID); err != nil {
-			return err
-		}
-		if token.Standby {
-			if err := t.exec(setStandby+` WHERE node = ''`, token.NodeID); err != nil { // unless another one is by now
-				return err
-			}
-		}
-		// What was stopped on the former server has to run on the new one.
-		if token.From == cluster.FromMember {
-			if err := t.exec(`UPDATE node SET stop_seq = 0, stop_by = '' WHERE id = ?`, token.NodeID); err != nil {
-				return err
-			}
 		}
 		return t.exec(`UPDATE token SET used_at = ?, used_by = ?, key_hash = ?, node = ?, answer = ? WHERE id = ?`,
 			millis(token.UsedAt), token.UsedBy, token.KeyHash, token.NodeID, token.Answer, token.ID)
 	})
+}
+
+// admit stores a server that has joined with a token.
+func (t *tx) admit(admitted *cluster.Admitted, token *cluster.Token) error {
+	id := admitted.ID
+	if err := t.saveNode(&admitted.Node); err != nil {
+		return err
+	}
+	if err := t.endTransferKeys(id); err != nil {
+		return err
+	}
+	// Only the certificate that was signed now is valid.
+	err := t.exec(`UPDATE node SET former_serial = '', last_expiry = max(last_expiry, cert_expires), proves = ?, resume = ? WHERE id = ?`,
+		token.Proves, jsonText{admitted.Resume}, id)
+	if err != nil {
+		return err
+	}
+	if token.Standby {
+		if err := t.exec(setStandby+` WHERE node = ''`, id); err != nil { // unless another one is by now
+			return err
+		}
+	}
+	if admitted.Reinstalled {
+		return t.forgetProgress(id)
+	}
+	// What was stopped on the former server has to run on the new one.
+	if token.From == cluster.FromMember {
+		return t.exec(`UPDATE node SET stop_seq = 0, stop_by = '' WHERE id = ?`, id)
+	}
+	return nil
+}
+
+// forgetProgress drops what was only true of a server's former installation, and keeps what the administrator has
+// chosen for the server, such as weights and drains.
+func (t *tx) forgetProgress(id string) error {
+	return t.execAll([]string{
+		`UPDATE node SET stop_seq = 0, stop_by = '', awaited = 0, tail = '{}', went_back = '', trial = '', logs = '' WHERE id = ?`,
+		`UPDATE standby SET recipient = '' WHERE node = ?`,
+		`DELETE FROM tail WHERE node = ?`,
+		`DELETE FROM turn WHERE node = ?`,
+		`DELETE FROM void WHERE node = ?`,
+	}, id)
 }
 
 // saveNode stores a node. What is not in nodeColumns stays if the node is known: the
@@ -130,5 +143,5 @@ func (t *tx) saveNode(n *cluster.Node) error {
 		n.ID, n.Name, string(n.Membership), addr(n.Address), n.MachineID, jsonText{n.Facts}, n.Certificate.Serial, millis(n.Certificate.Expires), n.Certificate.Key, n.Rekey, n.Start,
 		millis(n.JoinedAt), millis(n.EndedAt), n.EndedBy, millis(n.LastSeen), millis(n.SilentSince), n.Refused, jsonText{n.Status},
 		n.Paused, n.Retry, n.RetrySeq, n.SiteCheck,
-		addr(n.SourceAddr), addr(n.FormerAddr), millis(n.ReachableSince), millis(n.FactsAt), n.Fetched)
+		addr(n.SourceAddr), addr(n.FormerAddr), millis(n.ReachableSince), millis(n.FactsAt), n.Fetched, n.Rejoined)
 }

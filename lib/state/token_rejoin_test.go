@@ -11,12 +11,12 @@ import (
 )
 
 // rejoin admits what decide makes of node a, with a new token.
-func rejoin(t *testing.T, s *state.Store, token string, decide func(a cluster.Node) []cluster.Node) error {
+func rejoin(t *testing.T, s *state.Store, token string, decide func(a cluster.Node) cluster.Node) error {
 	t.Helper()
 	must(t, s.AddToken(t.Context(), &cluster.Token{ID: token, Name: "a", Hash: []byte{1}, Rejoin: "a", CreatedAt: at(30), ExpiresAt: at(40)}))
-	return s.Admit(t.Context(), token, func(_ *cluster.Token, nodes []cluster.Node, _ uint64) ([]cluster.Node, error) {
+	return s.Admit(t.Context(), token, func(_ *cluster.Token, nodes []cluster.Node, _ uint64) (*cluster.Admitted, error) {
 		i := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.ID == "a" })
-		return decide(nodes[i]), nil
+		return &cluster.Admitted{Node: decide(nodes[i])}, nil
 	})
 }
 
@@ -55,7 +55,7 @@ func TestRejoinKeeps(t *testing.T) {
 		t.Fatalf("the test has nothing to lose: %+v", n)
 	}
 	address := netip.MustParseAddr("192.0.2.7")
-	must(t, rejoin(t, s, "again", func(a cluster.Node) []cluster.Node { a.Address = address; return []cluster.Node{a} }))
+	must(t, rejoin(t, s, "again", func(a cluster.Node) cluster.Node { a.Address = address; return a }))
 	n.Address = address
 	equal(t, "standing", nodeOf(t, s, "a"), n)
 	after, err := s.Registrations(t.Context())
@@ -72,13 +72,12 @@ func TestRejoinStandby(t *testing.T) {
 	must(t, s.SetStandby(t.Context(), "a"))
 	must(t, s.SetStandbyKey(t.Context(), "a", "age1lost"))
 	must(t, s.AddToken(t.Context(), &cluster.Token{ID: "again", Name: "a", Hash: []byte{1}, Rejoin: "a", CreatedAt: at(30), ExpiresAt: at(40)}))
-	must(t, s.Admit(t.Context(), "again", func(token *cluster.Token, nodes []cluster.Node, _ uint64) ([]cluster.Node, error) {
-		old := nodes[slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.ID == "a" })]
-		next := old
-		old.Membership, next.ID, token.NodeID = cluster.Deleted, "a2", "a2"
-		return []cluster.Node{old, next}, nil
+	must(t, s.Admit(t.Context(), "again", func(token *cluster.Token, nodes []cluster.Node, _ uint64) (*cluster.Admitted, error) {
+		token.NodeID = "a"
+		known := nodes[slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.ID == "a" })]
+		return &cluster.Admitted{Node: known, Reinstalled: true}, nil
 	}))
 	is, err := s.Standby(t.Context())
 	must(t, err)
-	equal(t, "standby", is, state.Standby{Node: "a2", Quorum: true})
+	equal(t, "standby", is, state.Standby{Node: "a", Quorum: true})
 }

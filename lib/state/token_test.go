@@ -45,15 +45,15 @@ func TestAdmit(t *testing.T) {
 
 	errNo := errors.New("no")
 	must(t, s.AddToken(t.Context(), &cluster.Token{ID: "k2", Name: "web2", Hash: []byte("h"), From: cluster.FromNow}))
-	err = s.Admit(t.Context(), "k2", func(k *cluster.Token, nodes []cluster.Node, _ uint64) ([]cluster.Node, error) {
+	err = s.Admit(t.Context(), "k2", func(k *cluster.Token, nodes []cluster.Node, _ uint64) (*cluster.Admitted, error) {
 		equal(t, "nodes", len(nodes), 1)
 		k.UsedAt = at(9)
-		return []cluster.Node{member("n2", "web2")}, errNo
+		return &cluster.Admitted{Node: member("n2", "web2")}, errNo
 	})
 	if !errors.Is(err, errNo) {
 		t.Errorf("admit: %v", err)
 	}
-	must(t, s.Admit(t.Context(), "k9", func(k *cluster.Token, _ []cluster.Node, _ uint64) ([]cluster.Node, error) {
+	must(t, s.Admit(t.Context(), "k9", func(k *cluster.Token, _ []cluster.Node, _ uint64) (*cluster.Admitted, error) {
 		if k != nil {
 			t.Errorf("token k9 is %+v", k)
 		}
@@ -78,8 +78,8 @@ func TestAdmitRefusesDuplicates(t *testing.T) {
 			n := member("n2", "web2")
 			change(&n)
 			must(t, s.AddToken(t.Context(), &cluster.Token{ID: "k2", Name: "web2", Hash: []byte("h"), From: cluster.FromNow}))
-			err := s.Admit(t.Context(), "k2", func(k *cluster.Token, _ []cluster.Node, _ uint64) ([]cluster.Node, error) {
-				return []cluster.Node{n}, nil
+			err := s.Admit(t.Context(), "k2", func(k *cluster.Token, _ []cluster.Node, _ uint64) (*cluster.Admitted, error) {
+				return &cluster.Admitted{Node: n}, nil
 			})
 			if err == nil {
 				t.Error("it was admitted")

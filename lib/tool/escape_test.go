@@ -106,9 +106,9 @@ func populate(t *testing.T, path string) {
 	for _, name := range []string{"web1", "web2"} {
 		must(store.AddToken(t.Context(), &cluster.Token{ID: "t-" + name, Name: name, Hash: []byte{1}, From: cluster.FromNow, CreatedAt: now, ExpiresAt: now.Add(time.Hour)}))
 	}
-	must(store.Admit(t.Context(), "t-web1", func(token *cluster.Token, _ []cluster.Node, _ uint64) ([]cluster.Node, error) {
+	must(store.Admit(t.Context(), "t-web1", func(token *cluster.Token, _ []cluster.Node, _ uint64) (*cluster.Admitted, error) {
 		token.UsedAt, token.UsedBy, token.NodeID = now, "127.0.0.3", "id-web1"
-		return []cluster.Node{{ID: "id-web1", Name: "web1", Membership: cluster.Member, MachineID: "m1", Address: netip.MustParseAddr("127.0.0.3"), Start: 1, JoinedAt: now,
+		return &cluster.Admitted{Node: cluster.Node{ID: "id-web1", Name: "web1", Membership: cluster.Member, MachineID: "m1", Address: netip.MustParseAddr("127.0.0.3"), Start: 1, JoinedAt: now,
 			Facts: host.Facts{Hostname: "web1", Arch: "amd64", OS: host.OS{ID: "debian", Version: "12"}}}}, nil
 	}))
 	body, err := (&queue.Command{Argv: []string{"/bin/false"}}).Encode()

@@ -114,8 +114,8 @@ func managerWithNode(root string) (*state.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s, s.Admit(ctx, "t", func(*domain.Token, []domain.Node, uint64) ([]domain.Node, error) {
-		return []domain.Node{{ID: "n1", Name: "web1", Membership: domain.Member, MachineID: "n1", Start: 1, JoinedAt: now}}, nil
+	return s, s.Admit(ctx, "t", func(*domain.Token, []domain.Node, uint64) (*domain.Admitted, error) {
+		return &domain.Admitted{Node: domain.Node{ID: "n1", Name: "web1", Membership: domain.Member, MachineID: "n1", Start: 1, JoinedAt: now}}, nil
 	})
 }
 

@@ -320,8 +320,8 @@ func (c *cluster) fill(n size) error {
 		if err := store.AddToken(ctx, token); err != nil {
 			return err
 		}
-		err := store.Admit(ctx, id, func(t *domain.Token, _ []domain.Node, _ uint64) ([]domain.Node, error) {
-			return []domain.Node{{ID: id, Name: t.Name, Membership: domain.Member, MachineID: id, Start: head.Seq + 1, JoinedAt: now}}, nil
+		err := store.Admit(ctx, id, func(t *domain.Token, _ []domain.Node, _ uint64) (*domain.Admitted, error) {
+			return &domain.Admitted{Node: domain.Node{ID: id, Name: t.Name, Membership: domain.Member, MachineID: id, Start: head.Seq + 1, JoinedAt: now}}, nil
 		})
 		if err != nil {
 			return err

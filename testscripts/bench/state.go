@@ -170,8 +170,8 @@ func (b *bench) status() error {
 		if err := s.AddToken(ctx, token); err != nil {
 			return err
 		}
-		err := s.Admit(ctx, id, func(t *domain.Token, _ []domain.Node, _ uint64) ([]domain.Node, error) {
-			return []domain.Node{{ID: id, Name: t.Name, Membership: domain.Member, MachineID: id, Start: 1, JoinedAt: now}}, nil
+		err := s.Admit(ctx, id, func(t *domain.Token, _ []domain.Node, _ uint64) (*domain.Admitted, error) {
+			return &domain.Admitted{Node: domain.Node{ID: id, Name: t.Name, Membership: domain.Member, MachineID: id, Start: 1, JoinedAt: now}}, nil
 		})
 		if err != nil {
 			return err

@@ -132,7 +132,9 @@ func downgrade() {
 			DROP TABLE database_pause; DROP INDEX site_query_timeout; ALTER TABLE acme_certificate DROP COLUMN history;
 			DROP TRIGGER mail_domain_added; DROP TRIGGER mail_domain_changed; DROP TRIGGER mail_domain_deleted;
 			ALTER TABLE mail_domain DROP COLUMN derived; ALTER TABLE failover DROP COLUMN broken;
-			ALTER TABLE mail_domain DROP COLUMN lists; DROP TABLE mail_smart_host; PRAGMA user_version = 29`)
+			ALTER TABLE mail_domain DROP COLUMN lists; DROP TABLE mail_smart_host;
+			DROP TABLE term; DROP TABLE backlog; DROP TABLE ran_on_manager; DELETE FROM node WHERE membership = 'manager';
+			ALTER TABLE node DROP COLUMN rejoined; ALTER TABLE node DROP COLUMN resume; PRAGMA user_version = 29`)
 		err = errors.Join(err, db.Close())
 	}
 	if err != nil {

@@ -72,6 +72,9 @@ type Changes struct {
 // own entry. void is the disposition of the void record that names the record, "" if there is none.
 func Describe(r *queue.Record, node string, start uint64, void queue.Disposition) Pending {
 	p := Pending{OpID: r.OpID, Void: void, Erased: r.Erased}
+	if r.Done {
+		p.Void = queue.Completed
+	}
 	targets, err := queue.DecodeTargets(r.Targets)
 	if err != nil || !r.Kind.Known() {
 		p.Unreadable = true

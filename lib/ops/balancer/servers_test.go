@@ -157,9 +157,9 @@ func joinNodes(t testing.TB, s *local.Server, n int) {
 		id, name := fmt.Sprint("n", i), fmt.Sprint("web", i)
 		token := &cluster.Token{ID: "t-" + id, Name: name, Hash: []byte{1}, From: cluster.FromNow, CreatedAt: time.Now(), ExpiresAt: time.Now().Add(time.Hour)}
 		must(t, s.Store.AddToken(t.Context(), token))
-		must(t, s.Store.Admit(t.Context(), token.ID, func(token *cluster.Token, _ []cluster.Node, head uint64) ([]cluster.Node, error) {
+		must(t, s.Store.Admit(t.Context(), token.ID, func(token *cluster.Token, _ []cluster.Node, head uint64) (*cluster.Admitted, error) {
 			token.UsedAt, token.NodeID = time.Now(), id
-			return []cluster.Node{{ID: id, Name: name, Membership: cluster.Member, MachineID: name, Start: head + 1, JoinedAt: time.Now(),
+			return &cluster.Admitted{Node: cluster.Node{ID: id, Name: name, Membership: cluster.Member, MachineID: name, Start: head + 1, JoinedAt: time.Now(),
 				Address: netip.AddrFrom4([4]byte{192, 0, 2, byte(11 + i)})}}, nil
 		}))
 	}

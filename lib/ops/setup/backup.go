@@ -1,8 +1,10 @@
 package setup
 
 import (
+	"bytes"
 	"encoding/hex"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -12,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"iwx/lib/cluster/statebackup"
+	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/queue"
 	"iwx/lib/site/hostkeys"
 	"iwx/lib/state"
@@ -33,6 +36,7 @@ const (
 	BackupLogin     = "restic"
 	backupHostKeys  = "ssh"
 	BackupTemplates = "templates"
+	BackupExecs     = "exec" // the history of iwx-node exec
 )
 
 // passwordFile has a file's name in a backup, and its path in the settings.
@@ -187,6 +191,18 @@ func (here *Host) CollectBackup(work string) (b Backup, err error) {
 		if files, err = addFile(files, backupHostKeys+"/"+filepath.Base(key), key); err != nil {
 			return b, err
 		}
+	}
+
+	for _, name := range adhoc.HistoryFiles() {
+		text, err := os.ReadFile(filepath.Join(here.Execs, name)) // once, since a command may add to it at any time
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return b, err
+		}
+		open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(text)), nil }
+		files = append(files, statebackup.File{Name: BackupExecs + "/" + name, Mode: 0o600, Open: open})
 	}
 
 	// The files that the settings name, and the templates.

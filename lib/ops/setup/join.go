@@ -14,13 +14,22 @@ import (
 	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/local"
+	"iwx/lib/state"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/suite"
 )
 
-// Join makes this server a node of the cluster that issued the token. ignore names checks that may fail.
-func (here *Host) Join(token *join.Token, ignore []string) (*cluster.JoinAnswer, error) {
+// FormerManager is what a replaced manager keeps of its state when it becomes a node.
+type FormerManager struct {
+	cluster.FormerManager
+	Start uint64           `json:"start"`
+	Sites []state.SiteHere `json:"sites,omitempty"`
+}
+
+// Join makes this server a node of the cluster that issued the token. ignore names checks that may fail. former is nil
+// unless this server was that cluster's manager.
+func (here *Host) Join(token *join.Token, ignore []string, former *FormerManager) (*cluster.JoinAnswer, error) {
 	// Connect to the manager, and check that it is the one which made the token. This sends no
 	// secret, and changes nothing here.
 	connected := here.AnnounceIfSlow("contact the manager at " + token.Manager.String())
@@ -42,7 +51,7 @@ func (here *Host) Join(token *join.Token, ignore []string) (*cluster.JoinAnswer,
 		return nil, err
 	}
 	j := &joining{
-		Host: here, token: token, ignore: ignore, fresh: !here.Begun, ca: ca,
+		Host: here, token: token, ignore: ignore, former: former, fresh: !here.Begun, ca: ca,
 		client: api.NewClient([]netip.AddrPort{token.Manager}, here.Address, config),
 	}
 
@@ -74,6 +83,7 @@ type joining struct {
 	*Host
 	token  *join.Token
 	ignore []string
+	former *FormerManager
 	fresh  bool // there was no state before this run
 
 	client *api.Client
@@ -104,7 +114,10 @@ func (j *joining) join() error {
 		Facts: j.Facts, Version: suite.Version, Time: j.Now().UnixMilli(), Ignore: j.ignore, Installs: true,
 	}
 	if j.Identity != nil {
-		request.NodeID = j.Identity.NodeID
+		request.NodeID, request.Start = j.Identity.NodeID, j.Identity.Start
+	}
+	if j.former != nil {
+		request.Former, request.Start = &j.former.FormerManager, j.former.Start
 	}
 	if j.answer, err = j.client.Join(j.Ctx, request); err != nil {
 		// After other errors, the manager may have admitted this server.
@@ -151,6 +164,11 @@ func (j *joining) save() error {
 	}
 	if err := j.Keys.SaveCertificate(cert); err != nil {
 		return err
+	}
+	if j.former != nil {
+		if err := j.Store.SetSitesHere(j.Ctx, j.former.Sites); err != nil {
+			return err
+		}
 	}
 	if err := j.Store.SetIdentity(j.Ctx, id); err != nil {
 		return err

@@ -92,7 +92,7 @@ func (here *Host) repeatNodeSetup(dryRun bool) error {
 
 // joinAndWait joins the cluster with the token, and waits until the daemon has applied the profile.
 func (here *Host) joinAndWait(token *join.Token, ignore []string) error {
-	answer, err := here.Join(token, ignore)
+	answer, err := here.Join(token, ignore, nil)
 	if err != nil {
 		return err
 	}

@@ -138,6 +138,9 @@ func (here *Host) reset(notify bool) error {
 		}
 		switch {
 		case err == nil, cluster.ReasonOf(err) == cluster.RefusedDeleted: // it knows already
+		case cluster.ReasonOf(err) == cluster.RefusedReplaced: // Another machine may be this node now.
+			here.Warnf("the manager was not notified: %v; if no other server has replaced this one, run there: iwx-node delete %s",
+				err, here.Identity.Name)
 		case errors.Is(here.Ctx.Err(), context.Canceled):
 			return here.Ctx.Err()
 		default:

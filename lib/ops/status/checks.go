@@ -10,6 +10,7 @@ import (
 	dnsops "iwx/lib/ops/dns"
 	mailops "iwx/lib/ops/mail"
 	"iwx/lib/ops/node/maintenance"
+	"iwx/lib/ops/queue/catchup"
 	"iwx/lib/ops/sites/certstatus"
 	"iwx/lib/ops/sites/sitehost"
 )
@@ -49,6 +50,7 @@ func (r *inspection) managerChecks() []check {
 		r.reportNetwork,
 		r.reportFailover,
 		r.ask(nodestatus.OfManager),
+		r.ask(catchup.Conditions),
 		r.ask(certstatus.Conditions),
 		r.ask(dnsops.SigningConditions),
 		r.ask(mailops.Conditions),

@@ -20,6 +20,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer"
+	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/status"
 	"iwx/lib/queue"
@@ -96,9 +97,13 @@ func (u *unpacked) verify(here *setup.Host) (err error) {
 }
 
 // adoptState closes this server's state, and prepares the unpacked one to replace it: it gets this server's
-// machine id and address, a new epoch, the phase Installed, and the notes for reset. node is this server's id if it
+// machine id and address, a new epoch and term, the phase Installed, and the notes for reset. node is this server's id if it
 // is the standby, and mailboxes is where they are now. here.Store is u.store afterwards.
 func (u *unpacked) adoptState(here *setup.Host, node, mailboxes string) error {
+	server, backlog, err := u.nextTerm(here, node != "")
+	if err != nil {
+		return err
+	}
 	floor, err := u.leaveState(here)
 	if err != nil {
 		return err
@@ -114,6 +119,12 @@ func (u *unpacked) adoptState(here *setup.Host, node, mailboxes string) error {
 	}
 	if _, err := u.store.RaiseEpoch(here.Ctx, floor, reason, here.Now().UnixMilli()); err != nil {
 		return err
+	}
+	if backlog != nil {
+		if err := u.store.BeginTerm(here.Ctx, server, *backlog); err != nil {
+			return err
+		}
+		id.NodeID, id.Start = server, backlog.Start
 	}
 	if err := u.store.SetTakeover(here.Ctx, state.Takeover{Phase: string(Installed), Node: node, Backup: u.Manifest.Created}); err != nil {
 		return err
@@ -221,6 +232,9 @@ func (u *unpacked) putInPlace(here *setup.Host) error {
 		if err := u.place(here, f); err != nil {
 			return err
 		}
+	}
+	if err := adhoc.MergeHistory(here.Paths, u.Path(setup.BackupExecs)); err != nil {
+		return err
 	}
 
 	// Nodes refuse the certificate of an old backup once it has expired.

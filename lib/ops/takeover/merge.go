@@ -205,11 +205,11 @@ func (p *promotion) merge() error {
 	return p.enter(Merged)
 }
 
-// finish ends this server's membership as a node, serves all sites, and prints what to do next.
+// finish stops treating this server as a node, serves all sites, and prints what to do next.
 func (p *promotion) finish() error {
 	former, _ := stranded.InventoryOf(mirrorDir(p.Server)).Former() // inviteFormer reports the error
-	name := cmp.Or(former, &stranded.Former{Name: "manager"}).Name
-	if err := p.Store.EndPromoted(p.Ctx, p.stored.Node, name, "the promotion of "+p.Identity.Name, p.Now()); err != nil {
+	name := cmp.Or(former, &stranded.Former{}).Name
+	if err := p.Store.FinishPromotion(p.Ctx, name, "the promotion of "+p.Identity.Name, p.Now()); err != nil {
 		return err
 	}
 	if err := p.inviteFormer(); err != nil {
@@ -221,6 +221,7 @@ func (p *promotion) finish() error {
 	p.Poke()
 	serveSites(p.Host)          // this node may not have replayed the last changes
 	_ = warnOfLostSites(p.Host) // created after the last run of the mirror
+	warnOfBacklog(p.Host)
 	p.Notef("next, on the old manager, to make it the standby and recover its stranded mail and files: iwx-standby rejoin")
 	p.Notef("if it is gone for good, choose another standby: iwx-node edit NAME --standby")
 	if err := p.enter(Done); err != nil {

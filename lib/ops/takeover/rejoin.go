@@ -52,6 +52,8 @@ type rejoinPlan struct {
 	Reserve    bool       `json:"reserve,omitempty"`
 	HandedOver bool       `json:"handed_over,omitempty"` // in a switchover, with a working MariaDB
 	Aside      string     `json:"aside"`                 // the directory for what is in the way
+
+	Former *setup.FormerManager `json:"former,omitempty"` // nil in the plans of earlier versions
 }
 
 // rejoining is a run of Rejoin.
@@ -98,6 +100,11 @@ func Rejoin(here *setup.Host, o RejoinOptions) error {
 	}
 	if err := here.Lock(); err != nil {
 		return err
+	}
+	if here.Identity != nil && here.IsManager() {
+		if r.plan.Former, err = r.readPlace(); err != nil {
+			return err
+		}
 	}
 	outliveTerminal() // Until this has finished, the cluster has no standby.
 	if err := errors.Join(atomicfile.MkdirAll(filepath.Dir(file), 0o700), atomicfile.WriteJSON(file, r.plan)); err != nil {
@@ -288,15 +295,16 @@ func (r *rejoining) join() error {
 	if err != nil {
 		return err
 	}
-	answer, err := r.Join(&token, r.Ignore)
+	answer, err := r.Join(&token, r.Ignore, r.plan.Former)
 	if cluster.ReasonOf(err) == cluster.RefusedToken {
-		return fault.Hint(fault.New(fault.Failed, "%s", fault.Message(err)), "on the manager: iwx-node add %s --standby | ssh root@%[1]s iwx-standby rejoin -", r.plan.Name)
+		return fault.Hint(fault.New(fault.Failed, "%s", fault.Message(err)), "on the manager: iwx-node add %s --rejoin --standby | ssh root@%[1]s iwx-standby rejoin -", r.plan.Name)
 	}
 	if err != nil {
 		return err
 	}
 	r.PrintWarnings(answer.Checks)
 	r.Notef("this server is now %s", r.Description())
+	r.reportPlace(answer)
 	r.PrintStart()
 	return nil
 }

@@ -184,6 +184,7 @@ func (r *restore) finish() error {
 		r.Hint("before you change anything, fetch those entries from the nodes: iwx-queue recover; or discard them: iwx-queue accept")
 		r.Hint("remove any node that was also lost: iwx-node delete --force " + nodes[0].Name)
 	}
+	warnOfBacklog(r.Host)
 	serveSites(r.Host)
 	err = warnOfLostSites(r.Host)
 	if r.backup.mailLost {

@@ -32,6 +32,7 @@ type Node struct {
 	// These are only needed for an undo.
 	Start  uint64                // the number of its first own entry
 	Passed func(queue.OpID) bool // whether an entry was skipped or cancelled for it
+	Done   func(queue.OpID) bool // whether it counts as done without having run, as on the manager that queued it
 }
 
 // KeptIn returns the directory in which a node keeps the files that an entry has replaced, each under its full path.

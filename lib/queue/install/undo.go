@@ -13,6 +13,7 @@ import (
 
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -42,7 +43,8 @@ func (n Node) saveReceipt(j *journal) error {
 // compareUndo returns the changes that revert a push. It fails if one of its files has changed again since.
 func (n Node) compareUndo(ctx context.Context, p *queue.Push) ([]Change, error) {
 	r, files, reverted := receipt{}, baseline.Files{}, map[string]bool{}
-	if p.Undoes.Seq < n.Start {
+	// A node that has no files of its own from before the push gets those of the baseline.
+	if p.Undoes.Seq < n.Start || atomicfile.IsMissing(n.receiptFile(p.Undoes)) && n.Done != nil && n.Done(p.Undoes) {
 		files.Prepend(p.Items)
 	}
 	// A push that was corrected may have succeeded here, and its broken files must not come back.

@@ -4,6 +4,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/sys/fault"
+	"slices"
 )
 
 type editVerb struct {
@@ -35,7 +36,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 			if err := v.apply(b, &p); err != nil {
 				return err
 			}
-			next, changed, err := setup.Edit(p, b.Servers)
+			next, changed, err := setup.Edit(p, slices.Concat(b.Servers, b.Replaced))
 			if err != nil {
 				return err
 			}

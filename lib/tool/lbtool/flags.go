@@ -58,12 +58,12 @@ func (f *policyFlags) apply(b *balancing, p *lb.Policy) error {
 	// mean all servers. Validation then refuses the policy until --only names another.
 	weights := map[string]int{}
 	for id, weight := range p.Weights {
-		if b.Has(id) {
+		if b.Knows(id) {
 			weights[id] = weight
 		}
 	}
-	if slices.ContainsFunc(p.Only, b.Has) {
-		p.Only = slices.DeleteFunc(slices.Clone(p.Only), func(id string) bool { return !b.Has(id) })
+	if slices.ContainsFunc(p.Only, b.Knows) {
+		p.Only = slices.DeleteFunc(slices.Clone(p.Only), func(id string) bool { return !b.Knows(id) })
 	}
 	for name, weight := range f.Weight {
 		id, err := b.Find(name)

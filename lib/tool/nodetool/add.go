@@ -148,12 +148,16 @@ func (v *addVerb) checkName(c *cli.Context, server *local.Server) (id string, er
 	if v.Name == server.Identity.Name {
 		return "", fault.New(fault.Usage, "name %q is already used by the manager", v.Name)
 	}
-	members, err := server.Store.Members(c)
+	servers, err := server.Store.Servers(c)
 	if err != nil {
 		return "", err
 	}
-	n := lists.Find(members, func(n cluster.Node) bool { return n.Name == v.Name })
+	n := lists.Find(servers, func(n cluster.Node) bool {
+		return n.Name == v.Name && (n.Membership.InCluster() || n.Membership == cluster.Managing)
+	})
 	switch {
+	case n != nil && n.Membership == cluster.Managing: // A replaced manager needs no --rejoin.
+		return n.ID, nil
 	case n == nil && v.Rejoin:
 		return "", fault.Hint(fault.New(fault.Failed, "cannot rejoin: no such node %q", v.Name),
 			"for a new node: iwx-node add %s", v.Name)

@@ -71,9 +71,9 @@ func (s *server) members(nodes ...cluster.Node) {
 	for _, n := range nodes {
 		id := "admitted-" + n.ID
 		s.must(s.store.AddToken(s.t.Context(), &cluster.Token{ID: id, Name: n.Name, Hash: make([]byte, 32), From: cluster.FromNow, CreatedAt: time.Now(), ExpiresAt: time.Now().Add(time.Hour)}))
-		s.must(s.store.Admit(s.t.Context(), id, func(k *cluster.Token, _ []cluster.Node, _ uint64) ([]cluster.Node, error) {
+		s.must(s.store.Admit(s.t.Context(), id, func(k *cluster.Token, _ []cluster.Node, _ uint64) (*cluster.Admitted, error) {
 			k.UsedAt, k.UsedBy, k.NodeID, k.KeyHash = time.Now(), n.Address.String(), n.ID, []byte("key")
-			return []cluster.Node{n}, nil
+			return &cluster.Admitted{Node: n}, nil
 		}))
 	}
 }

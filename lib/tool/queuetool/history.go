@@ -168,7 +168,7 @@ func (v *historyVerb) filter(c *cli.Context, server *local.Server) (state.Attemp
 	}
 	f, err := entries.LoadFleet(c, server, selection)
 	if err == nil {
-		filter.Nodes = lists.Map(f.Nodes, entries.NodeID)
+		filter.Nodes = lists.Map(f.Servers(), entries.NodeID)
 	}
 	return filter, err
 }

@@ -135,8 +135,8 @@ func (l *lister) fill(v *listVerb) error {
 		return l.countLeft(filter)
 	case v.Pending:
 		// The entries that a node has not replayed or skipped yet, the oldest first.
-		pending := func(t queue.Targets, seq uint64) bool {
-			return slices.ContainsFunc(l.fleet.Nodes, func(n cluster.Node) bool { return !n.Settled(seq) && t.Include(n.ID, n.Start, seq) })
+		pending := func(t queue.Targets, op queue.OpID) bool {
+			return slices.ContainsFunc(l.fleet.Recipients(t, op), func(n *cluster.Node) bool { return !n.Settled(op.Seq) })
 		}
 		filter := state.EntryFilter{Kind: queue.KindCommand, After: l.fleet.LastSettled(), Limit: limit, Matches: l.matches(pending)}
 		if err = l.each(filter); err == nil && limit > 0 {
@@ -178,11 +178,11 @@ func (l *lister) fill(v *listVerb) error {
 	helds, err := l.server.Store.HeldCommands(l.ctx)
 	for i := range helds {
 		h := &helds[i]
-		if !l.isFor(h.Targets, entries.Unnumbered) {
+		if !l.isFor(h.Targets, queue.OpID{Seq: entries.Unnumbered}) {
 			continue
 		}
 		row := listed{name: entries.HeldName(h.ID), state: heldState(h), at: h.At, command: entries.CommandLine(h.Body)}
-		row.total = l.fleet.Progress(h.Targets, entries.Unnumbered, nil, nil).Total
+		row.total = l.fleet.Progress(h.Targets, queue.OpID{Seq: entries.Unnumbered}, nil, nil).Total
 		if command, err := queue.DecodeCommand(h.Body); err == nil {
 			row.by = command.QueuedBy
 		}
@@ -247,12 +247,14 @@ func (l *lister) countLeft(filter state.EntryFilter) error {
 	return err
 }
 
-func (l *lister) isFor(t queue.Targets, seq uint64) bool { return l.all || l.fleet.IsFor(t, seq) }
+func (l *lister) isFor(t queue.Targets, op queue.OpID) bool {
+	return l.all || len(l.fleet.Recipients(t, op)) > 0
+}
 
-func (l *lister) matches(wanted func(queue.Targets, uint64) bool) func(*queue.Record) bool {
+func (l *lister) matches(wanted func(queue.Targets, queue.OpID) bool) func(*queue.Record) bool {
 	return func(r *queue.Record) bool {
 		targets, err := queue.DecodeTargets(r.Targets)
-		return err != nil || wanted(targets, r.Seq)
+		return err != nil || wanted(targets, r.OpID)
 	}
 }
 
@@ -274,7 +276,7 @@ func (l *lister) row(r *queue.Record) (row listed, err error) {
 			return row, err
 		}
 	}
-	p := l.fleet.Progress(targets, r.Seq, voids, attempts)
+	p := l.fleet.Progress(targets, r.OpID, voids, attempts)
 	row = listed{
 		name: fmt.Sprint(r.Seq), epoch: r.Epoch, state: progressMark(p, l.people),
 		halted: slices.Concat(p.Halted, p.Unknown), total: p.Total, done: p.Done, command: entries.CommandLine(r.Body),

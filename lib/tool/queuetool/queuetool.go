@@ -64,6 +64,8 @@ func Tool() cli.Tool {
 				iwx-queue log -n 0 --json`,
 			"recover": `iwx-queue recover --dry-run
 				iwx-queue recover`,
+			"catch-up": `iwx-queue catch-up --dry-run
+				iwx-queue catch-up --skip 42`,
 			"accept": `iwx-queue accept --dry-run
 				iwx-queue accept web1`,
 		},
@@ -91,6 +93,7 @@ type grammar struct {
 	Log     logVerb     `cmd:"" journal:"no" help:"Print the queue's log records."`
 	Recover recoverVerb `cmd:"" group:"repair" help:"Recover lost entries from the nodes after a restore."`
 	Accept  acceptVerb  `cmd:"" group:"repair" help:"Discard lost entries after a restore."`
+	CatchUp catchUpVerb `cmd:"" group:"repair" help:"Run the entries that the manager missed before it took over."`
 	Install installVerb `cmd:"" journal:"no" hidden:"" help:"Install a pushed file on a node (internal)."`
 	Unpack  unpackVerb  `cmd:"" journal:"no" hidden:"" help:"Install the files of a push on a node (internal)."`
 }

@@ -134,7 +134,7 @@ func (v *showVerb) entry(c *cli.Context, server anyServer, f *entries.Fleet, nam
 	if err != nil {
 		return err
 	}
-	p := f.Progress(targets, r.Seq, voids, attempts)
+	p := f.Progress(targets, r.OpID, voids, attempts)
 	s := &shown{
 		record: r, name: fmt.Sprint(r.Seq), state: progressMark(p, v.Output.Human()), total: p.Total, done: p.Done,
 		targets: targetNames(targets, names), nodes: entryStates(f, r, targets, voids, attempts, turns, names),
@@ -173,7 +173,7 @@ func (v *showVerb) held(c *cli.Context, server *local.Server, f *entries.Fleet, 
 		return err
 	}
 	s := &shown{name: entries.HeldName(id), state: heldState(h), targets: targetNames(h.Targets, names), held: h}
-	s.total = f.Progress(h.Targets, entries.Unnumbered, nil, nil).Total
+	s.total = f.Progress(h.Targets, queue.OpID{Seq: entries.Unnumbered}, nil, nil).Total
 	s.command, s.line = decodeCommand(h.Body, false)
 	return v.write(c, s)
 }
@@ -256,27 +256,24 @@ func entryStates(f *entries.Fleet, r *queue.Record, t queue.Targets, voids []sta
 		last[a.Node] = &tried{Attempt: a, node: names[a.Node]}
 	}
 	var list []replayed
-	for i := range f.Nodes {
-		n := &f.Nodes[i]
-		if t.Include(n.ID, n.Start, r.Seq) {
-			p := newReplayed(n, r.Seq, await.VoidOf(voids, n.ID), last[n.ID])
-			if t.Rolling > 0 && n.Start <= r.Seq {
-				// Add the progress of the node's turn.
-				turn := cmp.Or(lists.Find(turns, func(t cluster.Turn) bool { return t.Node == n.ID }), &cluster.Turn{})
-				switch {
-				case p.mark.Text == waits && turn.Stage == cluster.Draining:
-					p.mark.Text = "draining"
-				case p.mark.Text == waits:
-					p.mark.Text += " its turn"
-				case turn.Stage == cluster.Returning:
-					p.Said = cmp.Or(p.Said, "not yet receiving new connections")
-				}
-				if turn.Stage == cluster.Begun && len(turn.OpenConnections) > 0 {
-					p.Said = cmp.Or(p.Said, "started before its connections had closed: "+strings.Join(turn.OpenConnections, ", "))
-				}
+	for _, n := range f.Recipients(t, r.OpID) {
+		p := newReplayed(n, r.Seq, await.VoidOf(voids, n.ID), last[n.ID])
+		if t.Rolling > 0 && n.Start <= r.Seq {
+			// Add the progress of the node's turn.
+			turn := cmp.Or(lists.Find(turns, func(t cluster.Turn) bool { return t.Node == n.ID }), &cluster.Turn{})
+			switch {
+			case p.mark.Text == waits && turn.Stage == cluster.Draining:
+				p.mark.Text = "draining"
+			case p.mark.Text == waits:
+				p.mark.Text += " its turn"
+			case turn.Stage == cluster.Returning:
+				p.Said = cmp.Or(p.Said, "not yet receiving new connections")
 			}
-			list = append(list, p)
+			if turn.Stage == cluster.Begun && len(turn.OpenConnections) > 0 {
+				p.Said = cmp.Or(p.Said, "started before its connections had closed: "+strings.Join(turn.OpenConnections, ", "))
+			}
 		}
+		list = append(list, p)
 		delete(last, n.ID)
 	}
 	members := len(list)

@@ -26,6 +26,8 @@ type Balancing struct {
 	Setup   lb.Setup
 	Servers []lb.Server // the manager, then the nodes; only with ID, Name and Manager
 
+	Replaced []lb.Server // former managers that have not rejoined yet, and keep their weights meanwhile
+
 	former map[string]string // the names of deleted nodes, by id
 }
 
@@ -46,14 +48,18 @@ func (b *Balancing) Refresh(ctx context.Context) (err error) {
 	if b.Setup, err = b.Store.Balancing(ctx); err != nil {
 		return err
 	}
-	members, err := b.Store.Nodes(ctx)
-	b.former = map[string]string{}
+	members, err := b.Store.Servers(ctx)
+	b.former, b.Replaced = map[string]string{}, nil
 	b.Servers = []lb.Server{{ID: lb.ManagerID, Name: b.Identity.Name, Manager: true}}
-	for i := range members {
-		if members[i].Membership == cluster.Member {
-			b.Servers = append(b.Servers, lb.Server{ID: members[i].ID, Name: members[i].Name})
-		} else {
-			b.former[members[i].ID] = members[i].Name + "(deleted)"
+	for _, n := range members {
+		switch {
+		case n.Membership == cluster.Member:
+			b.Servers = append(b.Servers, lb.Server{ID: n.ID, Name: n.Name})
+		case n.Membership != cluster.Managing:
+			b.former[n.ID] = n.Name + "(deleted)"
+		case n.ID != b.Identity.NodeID:
+			b.former[n.ID] = n.Name + "(replaced)"
+			b.Replaced = append(b.Replaced, lb.Server{ID: n.ID, Name: n.Name})
 		}
 	}
 	return err
@@ -90,6 +96,11 @@ func (b *Balancing) Find(name string) (id string, err error) {
 // Has reports whether a server with the id belongs to the cluster.
 func (b *Balancing) Has(id string) bool {
 	return slices.ContainsFunc(b.Servers, func(s lb.Server) bool { return s.ID == id })
+}
+
+// Knows is Has, but also reports true for a replaced manager that may still rejoin.
+func (b *Balancing) Knows(id string) bool {
+	return b.Has(id) || slices.ContainsFunc(b.Replaced, func(s lb.Server) bool { return s.ID == id })
 }
 
 // Name returns the name of the server with an id, marked if it was deleted, or the id itself if it is unknown.

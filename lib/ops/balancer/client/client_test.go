@@ -78,9 +78,9 @@ func join(t *testing.T, store *state.Store, name string) {
 	if err := store.AddToken(t.Context(), token); err != nil {
 		t.Fatal(err)
 	}
-	err := store.Admit(t.Context(), token.ID, func(token *cluster.Token, _ []cluster.Node, head uint64) ([]cluster.Node, error) {
+	err := store.Admit(t.Context(), token.ID, func(token *cluster.Token, _ []cluster.Node, head uint64) (*cluster.Admitted, error) {
 		token.UsedAt, token.NodeID = time.Now(), "id-"+name
-		return []cluster.Node{{ID: "id-" + name, Name: name, Membership: cluster.Member, MachineID: name, Start: head + 1, JoinedAt: time.Now()}}, nil
+		return &cluster.Admitted{Node: cluster.Node{ID: "id-" + name, Name: name, Membership: cluster.Member, MachineID: name, Start: head + 1, JoinedAt: time.Now()}}, nil
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"slices"
+	"strings"
 
 	"iwx/lib/cluster"
 	"iwx/lib/local"
@@ -23,6 +24,9 @@ const Unnumbered = math.MaxUint64
 type Fleet struct {
 	Nodes []cluster.Node
 	Head  uint64 // the last record of the log
+
+	managers []cluster.Node // the manager, and one that has not rejoined yet; they were nodes for earlier entries
+	terms    cluster.Terms
 }
 
 // LoadFleet returns the selected nodes among those that this server knows. A node knows only itself.
@@ -31,12 +35,69 @@ func LoadFleet(ctx context.Context, server *local.Server, selection cluster.Sele
 	if err != nil {
 		return nil, err
 	}
+	fleet := &Fleet{Head: head}
+	if err := fleet.loadManagers(ctx, server); err != nil {
+		return nil, err
+	}
+	// Patterns and exclusions select only nodes, but a manager can be named.
+	if !selection.IsZero() {
+		fleet.managers = lists.Filter(fleet.managers, func(n cluster.Node) bool { return selection.Names(n.Name) })
+		nodes = append(nodes, fleet.managers...)
+	}
 	nodes, err = selectMembers(nodes, selection)
 	if err != nil && !server.IsManager() {
 		return nil, fault.Hint(fault.New(fault.Failed, "this server is node %s and has no information about other nodes", server.Identity.Name),
 			"run this on the manager, at %s", server.Identity.Manager.Addr())
 	}
-	return &Fleet{Nodes: nodes, Head: head}, err
+	fleet.Nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool { return n.Membership == cluster.Managing })
+	return fleet, err
+}
+
+// loadManagers reads the managers that have been nodes before. Until their terms began, they have done what they do not owe.
+func (f *Fleet) loadManagers(ctx context.Context, server *local.Server) (err error) {
+	if f.terms, err = server.Store.Terms(ctx); err != nil || len(f.terms) < 2 {
+		return err
+	}
+	if f.managers, err = server.Store.Managers(ctx); err != nil {
+		return err
+	}
+	overdue, err := server.Store.Overdue(ctx)
+	for i := range f.managers {
+		manager := &f.managers[i]
+		manager.Status = cluster.Status{Done: f.Head, Head: f.Head}
+		if manager.ID == server.Identity.NodeID {
+			manager.Start = server.Identity.Start
+			if len(overdue) > 0 {
+				manager.Status.Done = overdue[0].Seq - 1
+			}
+		}
+	}
+	return err
+}
+
+// Servers returns the nodes and the managers.
+func (f *Fleet) Servers() []cluster.Node { return slices.Concat(f.Nodes, f.managers) }
+
+// Recipients returns the servers that an entry was queued for as nodes. For the baseline, those are the present nodes.
+func (f *Fleet) Recipients(targets queue.Targets, op queue.OpID) (servers []*cluster.Node) {
+	isBaseline := targets.Scope == queue.ScopeBaseline
+	queuedBy := f.terms.ManagerIn(op.Epoch)
+	for i := range f.Nodes {
+		if n := &f.Nodes[i]; targets.Include(n.ID, n.Start, op.Seq) && (isBaseline || n.ID != queuedBy) {
+			servers = append(servers, n)
+		}
+	}
+	for i := range f.managers {
+		n := &f.managers[i]
+		tookOverLater := slices.ContainsFunc(f.terms, func(t cluster.Term) bool { return t.Server == n.ID && t.Epoch > op.Epoch })
+		if !isBaseline && op.Seq != Unnumbered && n.ID != queuedBy && tookOverLater && targets.Include(n.ID, n.Start, op.Seq) {
+			servers = append(servers, n)
+		}
+	}
+	if len(f.managers) > 0 {
+		slices.SortFunc(servers, func(a, b *cluster.Node) int { return strings.Compare(a.Name, b.Name) })
+	}
+	return servers
 }
 
 // LastSettled returns the last entry that every node has replayed or skipped; without nodes, the last
@@ -49,11 +110,6 @@ func (f *Fleet) LastSettled() uint64 {
 	return low
 }
 
-// IsFor reports whether the entry is for one of the nodes.
-func (f *Fleet) IsFor(t queue.Targets, seq uint64) bool {
-	return slices.ContainsFunc(f.Nodes, func(n cluster.Node) bool { return t.Include(n.ID, n.Start, seq) })
-}
-
 // Progress counts the nodes that an entry is for, by how far they have come with it.
 type Progress struct {
 	Total, Done int
@@ -64,16 +120,13 @@ type Progress struct {
 	Cancelled   bool
 }
 
-// Progress counts the target nodes of entry seq by their state with it. voids are the records that skip,
+// Progress counts the recipients of an entry by their state with it. voids are the records that skip,
 // complete or cancel the entry. attempts has the last attempt of each node, and is needed only if there
 // are voids.
-func (f *Fleet) Progress(targets queue.Targets, seq uint64, voids []state.Void, attempts []state.Attempt) Progress {
+func (f *Fleet) Progress(targets queue.Targets, op queue.OpID, voids []state.Void, attempts []state.Attempt) Progress {
+	seq := op.Seq
 	counts := Progress{Cancelled: slices.ContainsFunc(voids, isCancellation)}
-	for i := range f.Nodes {
-		n := &f.Nodes[i]
-		if !targets.Include(n.ID, n.Start, seq) {
-			continue
-		}
+	for _, n := range f.Recipients(targets, op) {
 		counts.Total++
 		last := lists.Find(attempts, func(a state.Attempt) bool { return a.Node == n.ID })
 		switch blocked, void := n.Status.Blocked, await.VoidOf(voids, n.ID); {

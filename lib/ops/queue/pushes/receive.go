@@ -49,10 +49,19 @@ func Receive(ctx context.Context, server *local.Server, d Delivery) error {
 
 // Receiver returns this server as a receiver of pushes.
 func Receiver(ctx context.Context, server *local.Server) install.Node {
-	return install.Node{Paths: server.Paths, Start: server.Identity.Start, Passed: func(op queue.OpID) bool {
+	voidOf := func(op queue.OpID) *state.Void {
 		void, _ := await.VoidFor(ctx, server.Store, op.Seq, server.Identity.NodeID) // After an error, the undo fails.
-		return void != nil
-	}}
+		return void
+	}
+	return install.Node{
+		Paths:  server.Paths,
+		Start:  server.Identity.Start,
+		Passed: func(op queue.OpID) bool { return voidOf(op) != nil },
+		Done: func(op queue.OpID) bool {
+			void := voidOf(op)
+			return void != nil && void.Disposition == queue.Completed
+		},
+	}
 }
 
 // installOrFallBack installs a push. If that fails, it looks in the log for a correction, and a new node does not halt

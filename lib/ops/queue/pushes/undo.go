@@ -52,6 +52,9 @@ func RehearseUndo(ctx context.Context, server *local.Server, name entries.Name, 
 	b.Nodes = lists.Filter(members, func(n cluster.Node) bool { return targets.Include(n.ID, n.Start, r.Seq) })
 	undo := &queue.Push{Undoes: r.OpID, Corrects: push.Corrects, Check: check, Reload: *cmp.Or(reload, &push.Reload)}
 	if targets.Scope != queue.ScopeBaseline {
+		if err := warnOfFormerManager(ctx, b, r.OpID); err != nil {
+			return nil, err
+		}
 		b.Targets = queue.Nodes(lists.Map(b.Nodes, entries.NodeID)...)
 		b.Targets.Rolling = targets.Rolling
 	} else if undo.Items, err = earlierVersions(ctx, b, r.Seq, push); err != nil {
@@ -69,6 +72,18 @@ func RehearseUndo(ctx context.Context, server *local.Server, name entries.Name, 
 		return nil, err
 	}
 	return &Undo{Batch: b, Answers: answers, push: push, undo: undo, repeats: repeats}, nil
+}
+
+// warnOfFormerManager points out a node that was the manager when a push was queued, and so has kept no earlier files.
+func warnOfFormerManager(ctx context.Context, b *entries.Batch, push queue.OpID) error {
+	terms, err := b.Server.Store.Terms(ctx)
+	for _, n := range b.Nodes {
+		if n.ID == terms.ManagerIn(push.Epoch) {
+			b.Server.Warnf("%s was the manager when entry %d was queued, and has no earlier files to restore", n.Name, push.Seq)
+			b.Server.Hint("restore the files on this server, then: iwx-queue push --node " + n.Name + " FILE")
+		}
+	}
+	return err
 }
 
 // Prepare fails if a node has objected. Otherwise it asks for confirmation unless yes is set, and fills the batch.

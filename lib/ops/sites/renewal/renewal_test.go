@@ -40,8 +40,8 @@ func TestNothingIsIssuedAfterARestore(t *testing.T) {
 	err = errors.Join(
 		store.SetIdentity(ctx, &cluster.Identity{Role: cluster.RoleManager}),
 		store.AddToken(ctx, token),
-		store.Admit(ctx, token.ID, func(*cluster.Token, []cluster.Node, uint64) ([]cluster.Node, error) {
-			return []cluster.Node{{ID: "a", Name: "web1", Membership: cluster.Member, MachineID: "a", Start: 1, JoinedAt: now}}, nil
+		store.Admit(ctx, token.ID, func(*cluster.Token, []cluster.Node, uint64) (*cluster.Admitted, error) {
+			return &cluster.Admitted{Node: cluster.Node{ID: "a", Name: "web1", Membership: cluster.Member, MachineID: "a", Start: 1, JoinedAt: now}}, nil
 		}))
 	if err != nil {
 		t.Fatal(err)

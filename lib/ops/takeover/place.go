@@ -1,0 +1,74 @@
+package takeover
+
+import (
+	"fmt"
+
+	"iwx/lib/cluster"
+	"iwx/lib/ops/queue/catchup"
+	"iwx/lib/ops/setup"
+	"iwx/lib/state"
+	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
+)
+
+// A server keeps its place in the queue when its role changes. This file carries that from the old state to the new one.
+
+// nextTerm returns the ID and the backlog with which this server becomes the manager of the backup's cluster. The
+// backlog is nil if the server is the very one that wrote the backup, and so continues its term.
+func (u *unpacked) nextTerm(here *setup.Host, promoted bool) (server string, backlog *state.Backlog, err error) {
+	if promoted {
+		own, err := here.Store.Journal(here.Identity).Backlog(here.Ctx)
+		return here.Identity.NodeID, &own, err
+	}
+	if u.identity.MachineID == here.Facts.MachineID {
+		return u.identity.NodeID, nil, nil
+	}
+	// Another machine takes the lost manager's name and ID, and starts with the baseline.
+	return u.identity.NodeID, &state.Backlog{Start: u.head.Seq + 1}, nil
+}
+
+// warnOfBacklog says if the new manager lacks the effects of earlier entries. The status repeats that, and any error.
+func warnOfBacklog(here *setup.Host) {
+	conditions, _ := catchup.Conditions(here.Ctx, here.Server)
+	for _, c := range conditions {
+		here.Warnf("%s", c.Detail)
+		here.Hint(c.Hint)
+	}
+}
+
+// readPlace returns what this replaced manager has to remember in order to continue where it was.
+func (r *rejoining) readPlace() (*setup.FormerManager, error) {
+	head, err := r.Store.Head(r.Ctx)
+	if err != nil {
+		return nil, err
+	}
+	backlog, err := r.Store.Backlog(r.Ctx)
+	if err != nil {
+		return nil, err
+	}
+	owed, err := r.Store.Owed(r.Ctx)
+	if err != nil {
+		return nil, err
+	}
+	former := &setup.FormerManager{Start: backlog.Start}
+	former.Head = cluster.WirePosition(head)
+	for _, entry := range owed {
+		if entry.Seq == backlog.Begun {
+			r.Warnf("entry %d was cut short on this server and will not run again; to check it: iwx-queue show %[1]d", entry.Seq)
+			continue
+		}
+		former.Owed = append(former.Owed, entry.Seq)
+	}
+	former.Sites, err = r.Store.SitesHere(r.Ctx)
+	return former, err
+}
+
+// reportPlace names the entries that this server can no longer run.
+func (r *rejoining) reportPlace(answer *cluster.JoinAnswer) {
+	if len(answer.Missed) == 0 {
+		return
+	}
+	numbers := lists.Map(answer.Missed, func(seq uint64) string { return fmt.Sprint(seq) })
+	r.Warnf("this server will not run %s: %s", human.Count(len(numbers), "entry that has been erased", "entries that have been erased"), human.JoinAtMost(numbers, 10))
+	r.Hint("on the manager, queue again what it needs: iwx-queue add --node " + answer.Name + " -- COMMAND")
+}
