@@ -4,6 +4,7 @@
 // Manager answers the nodes. It has a file for each of its jobs:
 //
 //	admit.go, certificate.go  who may join, and with which certificate
+//	readmit.go                where in the queue a joining server starts
 //	poll.go, view.go          what a node gets: records of the log, orders, its profile
 //	place.go                  what a former manager runs when it is a node again
 //	diverged.go, successor.go nodes and managers whose logs differ after a restore

@@ -55,7 +55,8 @@
 //
 // # Around a takeover
 //
-// needs.go finds what a standby lacks. Rejoin makes the old manager the next standby. arm.go has the administrator's
+// needs.go finds what a standby lacks. Rejoin makes the old manager the next standby, and place.go
+// carries each server's place in the queue over to its new role. arm.go has the administrator's
 // controls for automatic failover, and automatic.go runs one once package failover has decided on it.
 //
 // The old manager's side of a switchover is in package handover, and the protocol in lib/cluster/standby/switch.go. In the

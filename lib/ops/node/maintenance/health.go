@@ -173,7 +173,7 @@ func (v *view) canSwitch() error {
 	}
 	for _, d := range v.Setup.Drains {
 		if (d.Server == n.ID || d.Server == lb.ManagerID) && d.Who != lb.RebootDrainer {
-			return fault.Hint(fault.New(fault.Failed, "%s is drained, and would not stay so in a switchover", v.Name(d.Server)), "iwx-lb undrain %s", v.Name(d.Server))
+			return fault.Hint(fault.New(fault.Failed, "%s is drained, so it cannot take part in a switchover", v.Name(d.Server)), "iwx-lb undrain %s", v.Name(d.Server))
 		}
 	}
 	if i := slices.IndexFunc(n.Conditions, func(c condition.Condition) bool { return c.Kind == condition.KindStandby }); i >= 0 && !v.excused(n.Name) {
