@@ -113,21 +113,15 @@ func (p *Plan) readUsers() error {
 		return err
 	}
 	p.users, p.ids = here.Names, here.IDs
-	nodes, err := store.Members(p.ctx)
-	if err != nil {
+	if p.former, err = store.FormerUIDs(p.ctx); err != nil {
 		return err
 	}
-	for i := range nodes {
-		for _, u := range nodes[i].Facts.Users {
-			p.users[u.Name], p.ids[u.UID], p.ids[u.GID] = true, true, true
-		}
+	if err := p.readNodeUsers(); err != nil {
+		return err
 	}
 
-	// The ids of deleted sites, and the users and ids of the others.
+	// The last id that was given out, and the users and ids of the sites.
 	if p.last, err = store.LastUID(p.ctx); err != nil {
-		return err
-	}
-	if p.former, err = store.FormerUIDs(p.ctx); err != nil {
 		return err
 	}
 	users, uids, err := store.SiteUsers(p.ctx)
@@ -139,6 +133,36 @@ func (p *Plan) readUsers() error {
 		p.siteUsers[users[i]], p.users[users[i]], p.ids[uids[i]] = true, true, true
 	}
 	return nil
+}
+
+// readNodeUsers notes the users that the nodes had when they joined as taken. A former manager joins with the users of
+// the sites, so those that were deleted with their sites since do not count.
+func (p *Plan) readNodeUsers() error {
+	nodes, err := p.editor.Store.Members(p.ctx)
+	if err != nil {
+		return err
+	}
+	for i := range nodes {
+		for _, u := range nodes[i].Facts.Users {
+			deleted, err := p.wasDeleted(u)
+			if err != nil {
+				return err
+			}
+			if !deleted {
+				p.users[u.Name], p.ids[u.UID], p.ids[u.GID] = true, true, true
+			}
+		}
+	}
+	return nil
+}
+
+// wasDeleted reports whether a user is that of a deleted site.
+func (p *Plan) wasDeleted(user host.User) (bool, error) {
+	if !p.former[user.UID] {
+		return false, nil
+	}
+	former, err := p.editor.Store.FormerSiteOfUser(p.ctx, user.Name)
+	return former != nil, err
 }
 
 // claim notes the names, the user and the id of a site as taken.
