@@ -1,7 +1,6 @@
 package harness
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -13,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -25,7 +23,6 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/testenv"
-	"iwx/testscripts/property/pushhistory"
 )
 
 // makeCluster sets up a manager and joins nodes, with the tools themselves.
@@ -40,29 +37,18 @@ func makeCluster(ts *testscript.TestScript, neg bool, args []string) {
 	start(ts, false, []string{root})
 	for _, name := range args {
 		number := strings.TrimPrefix(name, "web")
-		joinNode(ts, name, ts.Getenv("W"+number), ts.Getenv("N"+number))
+		joinNode(ts, root, name, ts.Getenv("W"+number), ts.Getenv("N"+number))
 	}
 	numberEntries(ts, root)
 }
 
-// joinNode adds a node to the cluster at $M, and starts it.
-func joinNode(ts *testscript.TestScript, name, root, address string) {
-	ts.Check(ts.Exec("iwx-node", "--root", ts.Getenv("M"), "add", name))
+// joinNode adds a node to the cluster of the manager below a root, and starts it. The flags are for iwx-node add.
+func joinNode(ts *testscript.TestScript, manager, name, root, address string, flags ...string) {
+	ts.Check(ts.Exec("iwx-node", append([]string{"--root", manager, "add", name}, flags...)...))
 	token := ts.MkAbs(name + ".token")
 	ts.Check(os.WriteFile(token, []byte(ts.ReadFile("stdout")), 0o600))
 	ts.Check(ts.Exec("iwx-cluster-setup", "--root", root, "node", "--address", address, token))
 	start(ts, false, []string{root})
-}
-
-// pushHistory implements "push-history SEED".
-func pushHistory(ts *testscript.TestScript, _ bool, args []string) {
-	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("IWX_PUSH_SEED"), args[0]), 10, 64)
-	ts.Check(err)
-	pushhistory.Run(ts, seed, 40, func(number int) string {
-		name := fmt.Sprint("web", number)
-		joinNode(ts, name, ts.MkAbs(name), fmt.Sprint(strings.TrimSuffix(ts.Getenv("MGR"), "1"), 10+number))
-		return ts.MkAbs(name)
-	})
 }
 
 // firstEntry is the number that the first entry in a cluster's queue gets.

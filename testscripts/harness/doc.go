@@ -20,7 +20,13 @@
 //	signal SIG ROOT      send it a signal, and wait for the effect: HUP, STOP, CONT, TERM, KILL
 //	cluster [NAME...]    set up and start the manager at $M and these nodes;
 //	                     web1 gets $W1 and $N1, and so on; the first entry gets number 101
+//	switch-over ROOT     promote the node there, rejoin the old manager as the standby, and set $IWX_ROOT; see roles.go
+//	fail-over ROOT       the same, but the manager is killed first; the cluster needs a second node
 //	push-history SEED    run random pushes and joins on a cluster of web1; IWX_PUSH_SEED overrides the seed
+//	push-history SEED roles  the same with changes of role and replaced nodes, on a cluster of web1 and web2
+//	account-history      run sequence with such changes, on a cluster of web1 and web2; IWX_SEQUENCE has more flags
+//	record-readings FILE  write what all reading verbs say on the manager to a file; see package readings
+//	same-readings FILE   wait until they say the same again, except for the permitted differences
 //	unrecorded ROOT      change the state there to that of an earlier version, which recorded no changes
 //	version [COMMIT]     use the tools of an earlier commit from here on, or this version's
 //	                     again; [!commit:COMMIT] is true in a clone that lacks the commit

@@ -70,11 +70,17 @@ func Run(t *testing.T) {
 			"internet":        internet,
 			"formerimap":      formerIMAP,
 			"push-history":    pushHistory,
+			"account-history": accountHistory,
+			"switch-over":     switchOver,
+			"fail-over":       failOver,
 			"unrecorded":      unrecorded,
 
 			"fill": fill,
 			"rows": saveRows,
 			"kept": kept,
+
+			"record-readings": recordReadings,
+			"same-readings":   sameReadings,
 
 			"columns":        columns,
 			"record-columns": recordColumns,

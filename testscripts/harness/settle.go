@@ -24,7 +24,7 @@ func settle(ts *testscript.TestScript, neg bool, args []string) {
 	if neg {
 		ts.Fatalf("usage: settle [ROOT] [NODE[=STATE]...]")
 	}
-	root := cmp.Or(ts.Getenv("IWX_ROOT"), ts.Getenv("M"))
+	root := managerRoot(ts)
 	if len(args) > 0 && filepath.IsAbs(args[0]) {
 		root, args = args[0], args[1:]
 	}

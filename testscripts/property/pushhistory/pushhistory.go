@@ -1,6 +1,8 @@
 // Package pushhistory runs a seeded history of baseline pushes, renames, deletions, failed checks, skips and undos on a
 // real cluster, with nodes that join at random times. Every node must end up with the files of the oldest one, and the
 // commands in between must have seen the same files on all.
+//
+// A history may also have switchovers, failovers and replaced nodes; see roles.go.
 package pushhistory
 
 import (
@@ -21,30 +23,57 @@ const (
 	look = `cd $IWX_ROOT && find etc/app* ! -type d -printf '%p %y %m %l ' -exec head -n 1 {} ';' -printf '\n' 2>/dev/null | sort >>seen`
 )
 
+// Cluster changes the servers of a running cluster. It knows each server by its root directory.
+type Cluster interface {
+	Join(name string) (root string)       // adds and starts a node
+	Replace(root string) (newRoot string) // kills a node, and rejoins an empty server under its name
+	SwitchOver(root string)               // promotes a node, and rejoins the old manager
+	FailOver(root string)                 // does the same after killing the manager
+}
+
 type history struct {
 	*testscript.TestScript
 	*rand.Rand
-	join   func(number int) (root string)
-	nodes  []string // their root directories, the oldest first
-	pushes []string // their numbers
-	step   int
+	cluster Cluster
+	seed    uint64
+	manager *server
+	servers []*server // the oldest node first, which never changes its role
+	pushes  []string  // their numbers
+	step    int
+
+	baseline []string // the tokens of the commands that a new node runs
 }
 
-// Run runs the steps on the cluster of the manager at $M and the node at $W1. join adds and starts another node.
-func Run(ts *testscript.TestScript, seed uint64, steps int, join func(number int) (root string)) {
-	h := &history{TestScript: ts, Rand: rand.New(rand.NewPCG(seed, 0)), join: join, nodes: []string{ts.Getenv("W1")}}
+func newHistory(ts *testscript.TestScript, seed uint64, cluster Cluster) *history {
+	h := &history{TestScript: ts, Rand: rand.New(rand.NewPCG(seed, 0)), cluster: cluster, seed: seed}
+	h.manager = &server{root: ts.Getenv("M"), wasManager: true}
+	h.servers = []*server{{root: ts.Getenv("W1")}, h.manager}
+	return h
+}
+
+// Run runs the steps on the cluster of the manager at $M and the node at $W1.
+func Run(ts *testscript.TestScript, seed uint64, steps int, cluster Cluster) {
+	h := newHistory(ts, seed, cluster)
 	for h.step = range steps {
 		h.next()
 		h.mayJoin(steps / 3)
 	}
 	h.mayJoin(1)
+	h.checkSeen()
+}
+
+// checkSeen fails unless the commands have seen the same files on all nodes. A former manager does not count, because it
+// runs the commands that it has missed with the files that it has by then.
+func (h *history) checkSeen() {
 	h.must("add", "--wait", "--", look)
-	for _, root := range h.nodes[1:] {
-		if ts.Exec("diff", "-u", h.nodes[0]+"/seen", root+"/seen") != nil {
-			ts.Fatalf("seed %d: %s differs from the oldest node", seed, filepath.Base(root))
+	for _, s := range h.servers[1:] {
+		if !s.wasManager && h.Exec("diff", "-u", h.oldest()+"/seen", s.root+"/seen") != nil {
+			h.Fatalf("seed %d: %s differs from the oldest node", h.seed, s)
 		}
 	}
 }
+
+func (h *history) oldest() string { return h.servers[0].root }
 
 func (h *history) next() {
 	switch name := h.name(); h.IntN(12) {
@@ -102,7 +131,7 @@ func (h *history) fail(name string) {
 	}
 	switch h.IntN(5) {
 	case 0:
-		h.must("skip", "-y", "web*", entry)
+		h.must("skip", "-y", "*", entry)
 	case 1:
 		h.must("cancel", "-y", entry)
 	case 2:
@@ -115,7 +144,8 @@ func (h *history) fail(name string) {
 func (h *history) mayJoin(oneIn int) {
 	if h.IntN(oneIn) == 0 {
 		h.Logf("> a node joins")
-		h.nodes = append(h.nodes, h.join(len(h.nodes)+1))
+		h.updateKeys()
+		h.addServer(h.cluster.Join(fmt.Sprint("web", len(h.servers))))
 	}
 }
 
@@ -123,7 +153,7 @@ func (h *history) mayJoin(oneIn int) {
 func (h *history) mirror() {
 	h.Check(os.MkdirAll(h.here(dir), 0o755))
 	h.push("--delete", dir)
-	h.Check(h.Exec("diff", "-r", h.here(dir), h.nodes[0]+dir))
+	h.Check(h.Exec("diff", "-r", h.here(dir), h.oldest()+dir))
 }
 
 func (h *history) push(args ...string) {
@@ -134,7 +164,7 @@ func (h *history) push(args ...string) {
 
 func (h *history) name() string { return dir + []string{"/a", "/b", "/sub/c", "/sub/d"}[h.IntN(4)] }
 
-func (h *history) here(name string) string { return h.Getenv("M") + name }
+func (h *history) here(name string) string { return h.manager.root + name }
 
 func (h *history) write(name, text string) string {
 	h.Check(os.MkdirAll(filepath.Dir(h.here(name)), 0o755))
@@ -145,7 +175,7 @@ func (h *history) write(name, text string) string {
 
 func (h *history) queue(args ...string) error {
 	h.Logf("> iwx-queue %.150s", strings.Join(args, " "))
-	return h.Exec("iwx-queue", append([]string{"--root", h.Getenv("M")}, args...)...)
+	return h.Exec("iwx-queue", append([]string{"--root", h.manager.root}, args...)...)
 }
 
 func (h *history) must(args ...string) { h.Check(h.queue(args...)) }

@@ -6,6 +6,8 @@
 //   - every active site serves a page that writes to its databases, and suspensions are in force;
 //   - whatever was lost was named by the command, and that includes each of the administrator's DNS records.
 //
+// With -roles, every third step is a switchover, a failover or the replacement of a node; see roles.go.
+//
 // It shrinks a failing sequence, and prints the commands that remain.
 package sequence
 
@@ -33,6 +35,7 @@ func Main(args []string) {
 	count := flags.Uint64("seeds", 1, "the number of seeds")
 	length := flags.Int("steps", 20, "the number of steps for each seed")
 	each := flags.Bool("each", false, "run every operation in turn, instead of random ones")
+	roles := flags.Bool("roles", false, "also change the servers' roles, with the help of the script's command account-history")
 	limit := flags.Duration("for", time.Hour, "start no further step after this time")
 	shrinking := flags.Duration("shrink", 2*time.Minute, "the time to spend on shrinking a failure")
 	_ = flags.Parse(args)
@@ -41,9 +44,15 @@ func Main(args []string) {
 	makeRepository()
 
 	c := &cluster{took: map[string]time.Duration{}, done: map[string]int{}}
+	if *roles {
+		c.servers = firstServers()
+	}
 	end, failed := time.Now().Add(*limit), false
 	for seed := *first; seed < *first+*count && time.Now().Before(end); seed++ {
 		steps := generate(seed, *each)
+		if *roles {
+			steps = withRoleChanges(seed, steps)
+		}
 		if *each {
 			*length = len(steps)
 		}
@@ -99,6 +108,8 @@ func generate(seed uint64, each bool) []step {
 
 // cluster is what outlasts a sequence.
 type cluster struct {
+	servers []server // with -roles; the manager comes first
+
 	runs int
 	took map[string]time.Duration // by each verb, the last time
 	done map[string]int           // the number of steps of each operation
@@ -170,6 +181,7 @@ func (r *run) try(s step) {
 	r.seed, r.users, r.said = s.seed, nil, ""
 	s.do(r)
 	r.visit()
+	r.checkServers()
 }
 
 // shrink drops ever smaller groups of steps, as long as the same check fails without them.

@@ -218,7 +218,7 @@ func (r *run) visit() {
 		}
 		query := url.Values{"home": {home(s.user) + "/home"}, "more[]": more}.Encode()
 		for end := time.Now().Add(testenv.Limit(15 * time.Second)); ; time.Sleep(50 * time.Millisecond) { // The web server may be reloading.
-			got := request(s.name, "/index.php?"+query)
+			got := request(r.managerAddress(), s.name, "/index.php?"+query)
 			if strings.HasPrefix(got, want) {
 				break
 			} else if time.Now().After(end) {
@@ -229,8 +229,8 @@ func (r *run) visit() {
 	}
 }
 
-func request(host, path string) string {
-	req, err := http.NewRequest(http.MethodGet, "http://"+os.Getenv("MGR2")+path, nil)
+func request(address, host, path string) string {
+	req, err := http.NewRequest(http.MethodGet, "http://"+address+path, nil)
 	check(err)
 	req.Host, req.Close = host, true
 	answer, err := (&http.Client{Timeout: testenv.Wait()}).Do(req)
