@@ -67,6 +67,9 @@ func (a *admission) place(ctx context.Context, token *Token, servers []Node, hea
 		n.Node = servers[known]
 		n.Rejoined = head
 	}
+	if n.Membership == Managing { // Its time as the manager must not count as the silence of a node.
+		n.JoinedAt, n.LastSeen = a.now, time.Time{}
+	}
 	n.Membership, n.EndedAt, n.EndedBy = Member, time.Time{}, ""
 
 	switch {
