@@ -109,13 +109,17 @@ func (c *Command) Check() error {
 func hasNUL(s string) bool { return strings.IndexByte(s, 0) >= 0 }
 
 // String returns the command as a shell would read it back, on one line, with
-// bytes that do not print escaped. A sensitive command shows only its program.
+// bytes that do not print escaped. A sensitive command shows only its program,
+// and a push appears as it was typed.
 func (c *Command) String() string {
-	if c.Sensitive {
+	push := c.Push()
+	switch {
+	case c.Sensitive && push != nil:
+		return "iwx-queue push (sensitive)"
+	case c.Sensitive:
 		return Quote(c.Argv[0]) + " (sensitive)"
-	}
-	if p := c.Push(); p != nil && c.Argv[1] != "install" {
-		return p.String() // in place of the script
+	case push != nil:
+		return push.String()
 	}
 	return Join(c.Argv)
 }

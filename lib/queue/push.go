@@ -27,6 +27,10 @@ type Push struct {
 	Undoes OpID
 	// Corrects has the numbers of the failed pushes that this one replaces, in order. An undo reverts those too.
 	Corrects []uint64
+
+	// Flags has the words of those flags of iwx-queue push that the fields above do not show, such as --baseline and
+	// --mode. They are only for display, and entries from earlier versions have none.
+	Flags []string
 }
 
 // ItemKind is the type of an Item.
@@ -55,6 +59,9 @@ func (p *Push) IsUndo() bool { return p.Undoes != OpID{} }
 
 // correctsPrefix begins the environment variable that holds Push.Corrects, which earlier versions ignore.
 const correctsPrefix = "iwx_corrects="
+
+// flagPrefix begins the environment variables that hold Push.Flags, one word each. Earlier versions ignore them too.
+const flagPrefix = "iwx_flag="
 
 // Item is a file, a directory or a symbolic link of a Push.
 type Item struct {
@@ -105,6 +112,9 @@ func (p *Push) Command() (argv, env []string, stdin []byte) {
 	}
 	if p.Corrects != nil {
 		env = []string{correctsPrefix + strings.ReplaceAll(fmt.Sprint(p.Corrects), " ", ",")}
+	}
+	for _, word := range p.Flags {
+		env = append(env, flagPrefix+word)
 	}
 	args, stdin := p.Args()
 	return append(argv, args...), env, stdin
@@ -170,7 +180,16 @@ func (c *Command) Push() *Push {
 		p.Undoes, _ = ParseOpID(op)
 	}
 	p.Exact, p.Corrects = c.Argv[2] == "--exact", Corrected(c.Env)
+	p.Flags = lists.CutPrefix(c.Env, flagPrefix)
 	return p
+}
+
+// Environment returns the command's environment variables, without those that only hold Push.Flags.
+func (c *Command) Environment() []string {
+	if c.Push() == nil {
+		return c.Env
+	}
+	return lists.Filter(c.Env, func(variable string) bool { return !strings.HasPrefix(variable, flagPrefix) })
 }
 
 // Corrected returns Push.Corrects from the environment of a push.
@@ -237,29 +256,36 @@ func (p *Push) Repeats(other *Push) bool {
 		})
 }
 
-// String returns the push on one line. Scripts may rely on the form for a single file.
+// String returns the command that has queued the push, with absolute paths.
 func (p *Push) String() string {
-	argv, named := []string{"iwx-queue", "install"}, p.Named()
 	if p.IsUndo() {
-		argv, named = []string{"iwx-queue", "undo", fmt.Sprint(p.Undoes.Seq)}, nil
-	} else if p.Deletes() {
+		return Join(slices.Concat([]string{"iwx-queue", "undo"}, p.commandFlags(), []string{fmt.Sprint(p.Undoes.Seq)}))
+	}
+	return p.CommandLine(lists.Map(p.Named(), func(it Item) string { return it.Path }), p.Deletes())
+}
+
+// CommandLine returns the command that pushes some paths with the flags of this push. deletes adds --delete.
+func (p *Push) CommandLine(paths []string, deletes bool) string {
+	argv := append([]string{"iwx-queue", "push"}, p.Flags...)
+	if p.Exact && !p.Deletes() && !slices.Contains(argv, "--follow-links") { // An earlier version has not recorded it.
+		argv = append(argv, "--follow-links")
+	}
+	if deletes {
 		argv = append(argv, "--delete")
 	}
-	for _, it := range named {
-		argv = append(argv, "--path", it.Path)
-	}
-	if len(named) == 1 && named[0].Kind == ItemFile {
-		it := named[0]
-		argv = append(argv, "--mode", fmt.Sprintf("%04o", it.Mode), "--owner", it.Owner, "--uid", fmt.Sprint(it.UID), "--group", it.Group, "--gid", fmt.Sprint(it.GID))
-	}
+	return Join(slices.Concat(argv, p.commandFlags(), paths))
+}
+
+// commandFlags returns the flags for the check and the reload.
+func (p *Push) commandFlags() (flags []string) {
 	if p.Check != "" {
-		argv = append(argv, "--check", p.Check)
+		flags = append(flags, "--check", p.Check)
 	}
 	if p.Reload != "" {
-		argv = append(argv, "--reload", p.Reload)
+		flags = append(flags, "--reload", p.Reload)
 	}
 	if p.IfChanged {
-		argv = append(argv, "--if-changed")
+		flags = append(flags, "--if-changed")
 	}
-	return Join(argv)
+	return flags
 }

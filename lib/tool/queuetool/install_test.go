@@ -140,7 +140,7 @@ func TestPushTakesTheFileAsItIs(t *testing.T) {
 		rec, err := r.store.Record(t.Context(), uint64(i+1))
 		r.ok(err)
 		command, line := decodeCommand(rec.Body, false)
-		if !strings.HasPrefix(line, "iwx-queue install --path /etc/set --mode 2750 ") || !command.Rerun || string(command.Stdin) != "content" {
+		if line != "iwx-queue push /etc/set" || command.Push().Named()[0].Mode != 0o2750 || !command.Rerun || string(command.Stdin) != "content" {
 			t.Errorf("%s (rerun %v, %q)", line, command.Rerun, command.Stdin)
 		}
 	}

@@ -65,10 +65,10 @@ func showTable() cli.Table[shown] {
 		{Name: "cwd", Value: ofCommand(func(q *queue.Command) any { return q.Dir })},
 		{Name: "umask", Value: ofCommand(func(q *queue.Command) any { return fmt.Sprintf("%04o", q.Umask) })},
 		{Name: "env", Value: ofCommand(func(q *queue.Command) any {
-			if q.Sensitive && len(q.Env) > 0 {
+			if q.Sensitive && len(q.Environment()) > 0 {
 				return "(sensitive)"
 			}
-			return lists.Map(q.Env, queue.Quote)
+			return lists.Map(q.Environment(), queue.Quote)
 		})},
 		{Name: "stdin_bytes", Value: ofCommand(func(q *queue.Command) any {
 			if q.Stdin == nil {

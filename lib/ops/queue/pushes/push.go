@@ -6,6 +6,7 @@ import (
 	"context"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"iwx/lib/local"
@@ -36,6 +37,27 @@ type Options struct {
 	Quiet         bool // print only warnings
 }
 
+// flags returns the words of the options that a queue.Push has no field for.
+func (o Options) flags() (words []string) {
+	add := func(flag, value string) {
+		if value != "" {
+			words = append(words, flag, value)
+		}
+	}
+	if o.Baseline {
+		words = append(words, "--baseline")
+	}
+	add("--node", strings.Join(o.Include, ","))
+	add("--exclude", strings.Join(o.Exclude, ","))
+	add("--rolling", o.Rolling)
+	add("--mode", o.Mode)
+	add("--owner", o.Owner)
+	if o.Follow {
+		words = append(words, "--follow-links")
+	}
+	return words
+}
+
 // Draft is a push that has not been queued yet.
 type Draft struct {
 	*entries.Batch
@@ -62,7 +84,10 @@ func Read(ctx context.Context, server *local.Server, o Options) (*Draft, error) 
 	if err := files.Read(ctx, o.Names); err != nil {
 		return nil, err
 	}
-	push := &queue.Push{Items: files.Items, Check: o.Check, Reload: o.Reload, IfChanged: o.IfChanged, Exact: o.Delete || o.Follow}
+	push := &queue.Push{
+		Items: files.Items, Check: o.Check, Reload: o.Reload, IfChanged: o.IfChanged, Exact: o.Delete || o.Follow,
+		Flags: o.flags(),
+	}
 	if push.Exact {
 		if err := needUndo(ctx, batch, "delete files or replace links"); err != nil {
 			return nil, err
