@@ -28,6 +28,8 @@ type Change struct {
 	Digest queue.Hash  // of the new content
 	// After is the number, from 1, of the change that deletes what is in the way of this one; 0 if there is none.
 	After int
+	// Stash is the directory that has the old file until the push has ended; "" is that of Target. See chooseStashes.
+	Stash string
 
 	content []byte
 }

@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -85,13 +86,6 @@ func writeGob(path string, value any) error {
 	return atomicfile.Write(path, b.Bytes(), 0o600)
 }
 
-// beside returns the name of a hidden file next to the target of change i: "new" until it is renamed to the target,
-// "old" from just before that until the push has ended. Restoring is thus a rename, which needs no space and keeps all
-// attributes. The name omits that of the target, which may have the maximum length.
-func (j *journal) beside(i int, suffix string) string {
-	return filepath.Join(filepath.Dir(j.Changes[i].Target), fmt.Sprintf(".iwx-%d-%d-%d.%s", j.Op.Epoch, j.Op.Seq, i, suffix))
-}
-
 // Install writes the files of the push that differ, and runs its check and its reload with shell. If writing or the
 // check fails, it restores everything. It lists the files that it has replaced on out. Repeating it is safe.
 func (n Node) Install(ctx context.Context, op queue.OpID, p *queue.Push, shell func(line string) error, out io.Writer) error {
@@ -116,6 +110,7 @@ func (n Node) Install(ctx context.Context, op queue.OpID, p *queue.Push, shell f
 	if j.Changes, err = n.Compare(ctx, p); err != nil {
 		return err
 	}
+	n.chooseStashes(j, p)
 	if err := j.save(n.Paths); err != nil {
 		return err
 	}
@@ -154,15 +149,20 @@ func (n Node) Install(ctx context.Context, op queue.OpID, p *queue.Push, shell f
 
 // write makes the changes. Whatever takes time or space comes first, so that the files then change almost at once.
 func (j *journal) write() error {
+	for _, stash := range j.stashes() {
+		if err := atomicfile.MkdirAll(stash, 0o700); err != nil {
+			return fmt.Errorf("cannot create %s for the old files: %w", stash, fault.Cause(err))
+		}
+	}
 	for i, c := range j.Changes {
 		var err error
 		switch {
 		case c.Kind == queue.ItemGone:
-			err = os.Rename(c.Target, j.beside(i, "old"))
+			err = move(c.Target, j.oldFile(i))
 		case c.Kind == queue.ItemFile:
-			err = create(j.beside(i, "new"), bytes.NewReader(c.content), c.New)
+			err = create(j.newFile(i), bytes.NewReader(c.content), c.New)
 		case c.Kind == queue.ItemLink:
-			err = symlink(j.beside(i, "new"), string(c.content), c.New)
+			err = symlink(j.newFile(i), string(c.content), c.New)
 		case c.Old == nil:
 			if err = os.Mkdir(c.Target, 0o700); err == nil {
 				err = setDirectory(c.Target, c.New)
@@ -171,9 +171,9 @@ func (j *journal) write() error {
 			err = setDirectory(c.Target, c.New)
 		}
 		if err == nil && c.replaces() && c.Kind != queue.ItemGone {
-			err = os.Link(c.Target, j.beside(i, "old"))
-			if err != nil { // a file that is mounted there cannot be linked, and some file systems have no links
-				err = copyFile(c.Target, j.beside(i, "old"))
+			err = os.Link(c.Target, j.oldFile(i))
+			if err != nil { // The stash is on another file system, the file is mounted, or there are no links.
+				err = copyFile(c.Target, j.oldFile(i))
 			}
 		}
 		if err != nil {
@@ -187,7 +187,7 @@ func (j *journal) write() error {
 		if c.isDir() || c.Kind == queue.ItemGone {
 			continue
 		}
-		if err := move(j.beside(i, "new"), c.Target); err != nil {
+		if err := move(j.newFile(i), c.Target); err != nil {
 			return fmt.Errorf("cannot replace %s: %w", c.Target, fault.Cause(err))
 		}
 	}
@@ -198,20 +198,20 @@ func (j *journal) write() error {
 func (n Node) rollBack(j *journal) (err error) {
 	for i, c := range slices.Backward(j.Changes) {
 		if c.After != 0 {
-			if _, err := os.Lstat(j.beside(c.After-1, "old")); err != nil {
+			if _, err := os.Lstat(j.oldFile(c.After - 1)); err != nil {
 				continue // What was in the way is still there, or is back.
 			}
 		}
 		var undoErr error
 		switch {
 		case c.replaces():
-			undoErr = move(j.beside(i, "old"), c.Target)
+			undoErr = move(j.oldFile(i), c.Target)
 		case c.Old != nil:
 			undoErr = setDirectory(c.Target, *c.Old)
 		default:
 			undoErr = os.Remove(c.Target)
 		}
-		for _, e := range []error{undoErr, os.Remove(j.beside(i, "new"))} {
+		for _, e := range []error{undoErr, os.Remove(j.newFile(i))} {
 			// A new directory stays if another program has put something into it.
 			if e != nil && !errors.Is(e, fs.ErrNotExist) && !errors.Is(e, syscall.ENOTEMPTY) && !errors.Is(e, syscall.EROFS) {
 				err = errors.Join(err, e)
@@ -242,10 +242,10 @@ func (n Node) commit(j *journal, out io.Writer) error {
 		return err
 	}
 	for i, c := range j.Changes {
-		if err := atomicfile.Remove(j.beside(i, "new")); err != nil {
+		if err := atomicfile.Remove(j.newFile(i)); err != nil {
 			return err
 		}
-		if _, err := os.Lstat(j.beside(i, "old")); err != nil {
+		if _, err := os.Lstat(j.oldFile(i)); err != nil {
 			continue
 		}
 		// An entry replaces a file twice if somebody edits it between two attempts.
@@ -255,7 +255,7 @@ func (n Node) commit(j *journal, out io.Writer) error {
 		}
 		err := os.MkdirAll(filepath.Dir(kept), 0o700)
 		if err == nil {
-			err = move(j.beside(i, "old"), kept)
+			err = move(j.oldFile(i), kept)
 		}
 		if err != nil {
 			return fmt.Errorf("cannot keep the old %s: %w", c.Path, err)
@@ -270,13 +270,21 @@ func (n Node) end(j *journal) error {
 	if err := j.sync(); err != nil {
 		return err
 	}
+	for _, stash := range j.stashes() {
+		_ = os.Remove(stash) // It is empty by now, and harmless if it stays.
+	}
 	j.Changes = nil
 	return j.save(n.Paths)
 }
 
-// sync makes the names in the directories of the changes durable.
+// sync makes the names in the directories of the changes durable. The stashes come first, so that no old file is lost.
 func (j *journal) sync() error {
-	for dir := range lists.Group(j.Changes, func(c Change) string { return filepath.Dir(c.Target) }) {
+	var dirs []string
+	for _, stash := range j.stashes() {
+		dirs = append(dirs, stash, filepath.Dir(stash))
+	}
+	dirs = append(dirs, lists.Unique(lists.Map(j.Changes, func(c Change) string { return filepath.Dir(c.Target) }))...)
+	for _, dir := range dirs {
 		if err := atomicfile.SyncDir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
 			return err
 		}
@@ -289,7 +297,7 @@ func (n Node) Prune(keep time.Duration, now time.Time) error {
 	dirs, err := atomicfile.ReadDir(n.Replaced)
 	for _, dir := range dirs {
 		info, statErr := dir.Info()
-		if statErr != nil || !dir.IsDir() {
+		if statErr != nil || !dir.IsDir() || strings.HasPrefix(dir.Name(), hiddenPrefix) { // A stash is still needed.
 			continue
 		}
 		if age := wait.Since(info.ModTime(), now); age > keep && age != wait.Long {

@@ -12,8 +12,11 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"iwx/lib/queue"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/testenv"
 )
 
 var op = queue.OpID{Epoch: 1, Seq: 7}
@@ -73,12 +76,12 @@ func TestRetryAfterCrash(t *testing.T) {
 	for name, crash := range map[string]func(*testing.T, Node, *queue.Push){
 		"between two renames": func(t *testing.T, n Node, p *queue.Push) {
 			crashIn(t, n, p, "check")
-			must(t, errors.Join(os.Rename(n.Root+"/etc/b", n.Root+"/etc/.iwx-1-7-1.new"), os.Link(n.Root+"/etc/.iwx-1-7-1.old", n.Root+"/etc/b")))
+			must(t, errors.Join(os.Rename(n.Root+"/etc/b", n.Root+"/etc/.iwx-1-7-1.new"), os.Link(n.Replaced+"/.iwx-1-7/.iwx-1-7-1.old", n.Root+"/etc/b")))
 		},
 		"in the check": func(t *testing.T, n Node, p *queue.Push) { crashIn(t, n, p, "check") },
 		"while restoring": func(t *testing.T, n Node, p *queue.Push) {
 			crashIn(t, n, p, "check")
-			must(t, errors.Join(os.RemoveAll(n.Root+"/etc/d"), os.Rename(n.Root+"/etc/.iwx-1-7-1.old", n.Root+"/etc/b")))
+			must(t, errors.Join(os.RemoveAll(n.Root+"/etc/d"), os.Rename(n.Replaced+"/.iwx-1-7/.iwx-1-7-1.old", n.Root+"/etc/b")))
 		},
 		"in the reload": func(t *testing.T, n Node, p *queue.Push) { crashIn(t, n, p, "reload") },
 	} {
@@ -144,7 +147,7 @@ func TestDeletionIsRolledBack(t *testing.T) {
 		}
 	}
 	crashIn(t, n, p, "check")
-	must(t, errors.Join(os.RemoveAll(n.Root+"/etc/a"), os.Rename(n.Root+"/etc/.iwx-1-7-1.old", n.Root+"/etc/a"))) // half restored
+	must(t, errors.Join(os.RemoveAll(n.Root+"/etc/a"), os.Rename(n.Replaced+"/.iwx-1-7/.iwx-1-7-1.old", n.Root+"/etc/a"))) // half restored
 	if n.Install(t.Context(), op, p, func(string) error { return errors.New("bad") }, io.Discard) == nil {
 		t.Fatal("the failed check was ignored")
 	}
@@ -155,5 +158,53 @@ func TestDeletionIsRolledBack(t *testing.T) {
 	for range 2 {
 		must(t, n.Install(t.Context(), queue.OpID{Epoch: 1, Seq: 8}, &queue.Push{Undoes: op}, succeed, io.Discard))
 		want("a=old b=old")
+	}
+}
+
+// TestCheckSeesOnlyTheResult: while the check runs, the directory has no replaced or deleted file under another name.
+// That also holds if it is on another file system than iwx's own files, and if it is the top of that.
+func TestCheckSeesOnlyTheResult(t *testing.T) {
+	for _, mounted := range []string{"", "/etc", "/etc/app"} {
+		t.Run("mounted="+mounted, func(t *testing.T) {
+			n, p := newNode(t)
+			dir := n.Root + "/etc/app"
+			must(t, os.Mkdir(dir, 0o700))
+			if mounted != "" {
+				testenv.NeedRoot(t)
+				if err := unix.Mount("tmpfs", n.Root+mounted, "tmpfs", 0, "mode=700"); err != nil {
+					t.Skipf("cannot mount a tmpfs: %v", err)
+				}
+				t.Cleanup(func() { must(t, unix.Unmount(n.Root+mounted, 0)) })
+			}
+			must(t, errors.Join(os.MkdirAll(dir, 0o700),
+				os.WriteFile(dir+"/a", []byte("old"), 0o600), os.WriteFile(dir+"/extra", []byte("old"), 0o600)))
+			before := tree(n.Root + "/etc")
+			top, file := p.Items[0], p.Items[0]
+			top.Kind, top.Path, file.Path = queue.ItemTree, "/etc/app", "/etc/app/a"
+			p.Items = []queue.Item{top, file}
+
+			checkErr := errors.New("bad")
+			check := func(string) error {
+				if got := tree(dir); got != "a=new" {
+					t.Errorf("the check sees %s", got)
+				}
+				return checkErr
+			}
+			if err := n.Install(t.Context(), op, p, check, io.Discard); !errors.Is(err, checkErr) {
+				t.Errorf("the push ended with %v", err)
+			}
+			if got := tree(n.Root + "/etc"); got != before {
+				t.Errorf("after a failed check: %s, want %s", got, before)
+			}
+
+			checkErr = nil
+			must(t, n.Install(t.Context(), op, p, check, io.Discard))
+			if kept := tree(KeptIn(n.Paths, op) + "/etc/app"); kept != "a=old extra=old" {
+				t.Errorf("kept: %s", kept)
+			}
+			if got := tree(n.Root + "/etc"); strings.Contains(got, hiddenPrefix) {
+				t.Errorf("left over: %s", got)
+			}
+		})
 	}
 }
