@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"path"
 	"slices"
 	"strings"
 
@@ -9,9 +8,6 @@ import (
 
 	"iwx/lib/sys/input"
 )
-
-// hidden stands for a secret.
-const hidden = "HIDDEN"
 
 // PublicCommand returns the tool's name and arguments without secrets, for logs. It hides:
 //
@@ -53,11 +49,11 @@ func (c *Context) PublicCommand() []string {
 	for i := range words {
 		for _, secret := range secrets {
 			if before, ok := strings.CutSuffix(words[i], secret); ok && secret != "" && (before == "" || strings.HasSuffix(before, "=")) {
-				words[i] = before + hidden
+				words[i] = before + input.Hidden
 			}
 		}
 	}
-	return append([]string{c.Tool}, hideCredentials(words)...)
+	return append([]string{c.Tool}, input.HideCredentials(words)...)
 }
 
 // textsOf returns the words of a value. Of a command, it returns only the program, unless that is a shell line.
@@ -73,41 +69,4 @@ func textsOf(v *kong.Value) []string {
 		}
 	}
 	return nil
-}
-
-const secretName = `[\w-]*(?:pass|pwd|secret|token|api.?key|access.?key|auth|credential)[\w-]*`
-
-var (
-	urlLogin   = input.Pattern(`(://)[^\s]*@`)
-	urlQuery   = input.Pattern(`(://[^\s?]*\?)\S+`)
-	secretFlag = input.Pattern(`(?i)^-` + secretName + `$`)
-
-	// secretTail matches up to the end of a word, since only a shell knows where the secret in a script ends.
-	secretTail = input.Pattern(`(?is)(` + secretName + `(?:=|"?: |":)|\s-` + secretName + `\s|identified (?:by|via|with)\s|` +
-		`(?:mysql|mariadb|sshpass).*?\s-p|curl.*?\s(?:-u|--user)).+`)
-)
-
-// hideCredentials hides what looks like a credential in the commands and URLs that users pass to a verb.
-func hideCredentials(words []string) (public []string) {
-	flag, previous := "", "" // flag is how the program in the words takes a password.
-	for _, word := range words {
-		shown := word
-		switch program := path.Base(word); {
-		case flag != "" && previous == flag, flag == "-u" && previous == "--user",
-			strings.HasPrefix(previous, "-") && !strings.HasPrefix(word, "-") && secretFlag().MatchString(previous):
-			shown = hidden
-		case flag != "" && strings.HasPrefix(word, flag) && word != flag:
-			shown = flag + hidden
-		case strings.ContainsAny(word, "=: \t\n"): // Most commands need none of the patterns compiled.
-			shown = urlLogin().ReplaceAllString(shown, "${1}"+hidden+"@")
-			shown = urlQuery().ReplaceAllString(shown, "${1}"+hidden)
-			shown = secretTail().ReplaceAllString(shown, "${1}"+hidden)
-		case strings.HasPrefix(program, "mysql"), strings.HasPrefix(program, "mariadb"), program == "sshpass":
-			flag = "-p"
-		case program == "curl":
-			flag = "-u"
-		}
-		public, previous = append(public, shown), word
-	}
-	return public
 }

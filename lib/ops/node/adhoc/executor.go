@@ -57,7 +57,7 @@ func (e *Executor) Serve(ctx context.Context, in io.Reader, out io.Writer) error
 	defer stop(nil)
 	input := make(chan []byte, 1)
 	e.spawn(func() { listen(in, o.Input, input, stop) })
-	e.Log.Info("running a command outside the queue", "id", o.ID, "by", command.QueuedBy, "user", command.User, "command", fault.Shorten(command.String(), 1000))
+	e.Log.Info("running a command outside the queue", "id", o.ID, "by", command.QueuedBy, "user", command.User, "command", fault.Shorten(publicLine(command), 1000))
 	stream, err := streamer.Start(wanted, spec, o.Input)
 	if err != nil {
 		return refuse(err)

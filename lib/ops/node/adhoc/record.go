@@ -7,12 +7,16 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"iwx/lib/cluster/pki"
+	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // Record says who has run what. The records are lines of JSON in a file, not part of the state: a repair must also be
@@ -28,6 +32,8 @@ type Record struct {
 	Command string    `json:"command,omitempty"`
 	Input   bool      `json:"input,omitempty"`  // it was given standard input, which is not kept
 	Result  []string  `json:"result,omitempty"` // see Summarize; nil while it runs, or if the tool was killed
+
+	IsPublic bool `json:"public,omitempty"` // credentials are hidden; earlier versions wrote them down
 }
 
 // Limits of the records, in bytes. A full file replaces the one before it.
@@ -42,9 +48,20 @@ const currentFile, formerFile = "history", "history.old"
 func newRecord(o Options) *Record {
 	c := o.Command
 	return &Record{
-		ID: pki.NewID()[:12], At: c.QueuedAt, By: c.QueuedBy, Servers: o.Servers, User: c.User, Dir: c.Dir, Env: c.Env,
-		Command: fault.Shorten(c.String(), maxCommand), Input: o.Input != nil,
+		ID: pki.NewID()[:12], At: c.QueuedAt, By: c.QueuedBy, Servers: o.Servers, User: c.User, Dir: c.Dir, Env: publicEnv(c.Env),
+		Command: fault.Shorten(publicLine(c), maxCommand), Input: o.Input != nil, IsPublic: true,
 	}
+}
+
+// publicLine returns the command on one line, without what looks like a credential, as in the audit record.
+func publicLine(c *queue.Command) string { return queue.Join(input.HideCredentials(c.Argv)) }
+
+// publicEnv returns the environment variables without their values.
+func publicEnv(env []string) []string {
+	return lists.Map(env, func(variable string) string {
+		name, _, _ := strings.Cut(variable, "=")
+		return name + "=" + input.Hidden
+	})
 }
 
 // appendRecord adds a line. One that announces a command is on the disk when it returns.
@@ -100,6 +117,9 @@ func History(paths host.Paths) (list []Record, err error) {
 			var r Record
 			if json.Unmarshal(line, &r) != nil {
 				continue // It was cut short, so its command was not run.
+			}
+			if !r.IsPublic {
+				r.Command, r.Env = input.HideCredentials([]string{r.Command})[0], publicEnv(r.Env)
 			}
 			if i, known := index[r.ID]; known {
 				list[i].Result = r.Result
