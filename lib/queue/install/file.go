@@ -130,6 +130,9 @@ func move(from, to string) error {
 		} else if err = errors.Join(atomicfile.Remove(short), copyFile(from, short)); err == nil {
 			err = os.Rename(short, to)
 		}
+		if err == nil { // The copy has to be on disk before the original goes.
+			err = atomicfile.SyncDir(filepath.Dir(to))
+		}
 	}
 	if err != nil {
 		return err
