@@ -27,7 +27,7 @@ import (
 // Conditions returns the conditions of a node, that of its queue first. For an unreachable node
 // that is the only one. On the node itself, one is about the contact with the manager.
 func Conditions(ctx context.Context, server *local.Server, n *cluster.Node) ([]condition.Condition, error) {
-	list := []condition.Condition{Queue(n)}
+	list := []condition.Condition{QueueAtEntry(ctx, server.Store, n)}
 	if !n.Membership.InCluster() || list[0].State == cluster.StateUnreachable {
 		return list, nil
 	}
@@ -213,6 +213,27 @@ const SilentHint = "no response from {nodes}: check power and network; if the se
 // skipHint is the format of a hint, for the number of an entry.
 const skipHint = "to continue without it: iwx-queue skip --yes {list} %[1]d"
 
+// The hints that withdraw an entry from all nodes.
+const (
+	cancelHint = "to cancel it on all nodes: iwx-queue cancel --yes %[1]d"
+	undoHint   = "to restore the old files on all nodes: iwx-queue undo --yes %[1]d"
+)
+
+// QueueAtEntry is Queue with a hint that suits the entry at which the node has halted. Cancelling a push would leave its
+// files wherever they are installed already, such as on a node whose reload has failed.
+func QueueAtEntry(ctx context.Context, store *state.Store, n *cluster.Node) condition.Condition {
+	c := Queue(n)
+	if !n.Halted() {
+		return c
+	}
+	seq := n.Status.Blocked.Seq
+	record, err := store.Record(ctx, seq)
+	if err == nil && record.IsUndoable() {
+		c.Hint = strings.Replace(c.Hint, fmt.Sprintf(cancelHint, seq), fmt.Sprintf(undoHint, seq), 1)
+	}
+	return c
+}
+
 // Queue returns the condition of a node's queue, with the next command as its hint. Every state counts as
 // failed unless a case below says otherwise. States that an operator has ordered, such as paused, are OK.
 func Queue(n *cluster.Node) condition.Condition {
@@ -271,7 +292,7 @@ func Queue(n *cluster.Node) condition.Condition {
 			c.Hint = fmt.Sprintf("free the resource that entry %d is waiting for on {list}, or reboot the server\n"+skipHint, blocked.Seq)
 		default:
 			c.Hint = fmt.Sprintf("to see the output: iwx-queue show %d\nonce the cause is fixed: iwx-queue retry {nodes}\n"+skipHint+
-				"\nto cancel it on all nodes: iwx-queue cancel --yes %[1]d", blocked.Seq)
+				"\n"+cancelHint, blocked.Seq)
 		}
 	case cluster.TroubleDiverged, cluster.TroubleRewound:
 		c.Hint = fmt.Sprintf("recover the lost entries from %[1]s: iwx-queue recover; or discard them: iwx-queue accept %[1]s", n.Name)

@@ -3,6 +3,7 @@ package nodestatus
 import (
 	"fmt"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/local"
 	"iwx/lib/site"
+	"iwx/lib/state"
 )
 
 // now is the time in the tests. The pages are those of a manager.
@@ -27,6 +29,14 @@ func row(name, word string) Row {
 func seen(t *testing.T, rows ...Row) []Row {
 	t.Helper()
 	server := &local.Server{Identity: &cluster.Identity{Role: cluster.RoleManager}}
+	if slices.ContainsFunc(rows, func(r Row) bool { return r.Halted() }) { // Their hints depend on the entry.
+		store, err := state.Create(t.Context(), filepath.Join(t.TempDir(), "state.db"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer store.Close()
+		server.Store = store
+	}
 	server.Now = func() time.Time { return now }
 	for i := range rows {
 		var err error

@@ -192,6 +192,16 @@ func (c *Command) Environment() []string {
 	return lists.Filter(c.Env, func(variable string) bool { return !strings.HasPrefix(variable, flagPrefix) })
 }
 
+// IsUndoable reports whether the record is a push that iwx-queue undo can revert.
+func (r *Record) IsUndoable() bool {
+	command, err := DecodeCommand(r.Body)
+	if err != nil || command.Sensitive {
+		return false
+	}
+	push := command.Push()
+	return push != nil && !push.IsUndo()
+}
+
 // Corrected returns Push.Corrects from the environment of a push.
 func Corrected(env []string) (entries []uint64) {
 	for _, list := range lists.CutPrefix(env, correctsPrefix) {

@@ -290,7 +290,7 @@ func (p *waiter) failure(n *cluster.Node) error {
 		err = fault.New(fault.Unhealthy, "node %s cannot reach %s: %w", n.Name, p.name(), err)
 	}
 	halted := lists.Filter(p.left, func(other cluster.Node) bool { return other.Halted() && other.Status.Blocked.Seq == blocked.Seq })
-	return fault.Hint(err, "%s", nodestatus.Queue(n).HintFor(lists.Map(halted, func(n cluster.Node) string { return n.Name })))
+	return fault.Hint(err, "%s", nodestatus.QueueAtEntry(p.ctx, p.server.Store, n).HintFor(lists.Map(halted, func(n cluster.Node) string { return n.Name })))
 }
 
 // late returns the error with the nodes that were not done in time.

@@ -33,7 +33,7 @@ func (n Node) Diff(ctx context.Context, p *queue.Push, secret bool) ([]byte, err
 		}
 		switch {
 		case c.Kind == queue.ItemGone:
-			fmt.Fprintf(&b, "%s: deleted\n", path)
+			fmt.Fprintf(&b, "%s%s\n", path, deletedSuffix)
 		case c.Kind == queue.ItemLink && c.Old == nil:
 			fmt.Fprintf(&b, "%s: new link to %s\n", path, queue.Quote(string(c.content)))
 		case c.Old == nil && c.isDir():

@@ -87,7 +87,8 @@ func writeGob(path string, value any) error {
 }
 
 // Install writes the files of the push that differ, and runs its check and its reload with shell. If writing or the
-// check fails, it restores everything. It lists the files that it has replaced on out. Repeating it is safe.
+// check fails, it restores everything. It lists the files that it has replaced or deleted on out; see ReadOutput.
+// Repeating it is safe.
 func (n Node) Install(ctx context.Context, op queue.OpID, p *queue.Push, shell func(line string) error, out io.Writer) error {
 	j, err := loadJournal(n.Paths)
 	if err != nil {
@@ -260,7 +261,11 @@ func (n Node) commit(j *journal, out io.Writer) error {
 		if err != nil {
 			return fmt.Errorf("cannot keep the old %s: %w", c.Path, err)
 		}
-		fmt.Fprintf(out, "kept the old %s as %s\n", queue.Quote(c.Path), queue.Quote(kept))
+		if deletes(j.Changes, i) {
+			fmt.Fprintf(out, "%s%s%s%s\n", deletedPrefix, queue.Quote(c.Path), deletedInfix, queue.Quote(kept))
+		} else {
+			fmt.Fprintf(out, "%s%s as %s\n", replacedPrefix, queue.Quote(c.Path), queue.Quote(kept))
+		}
 	}
 	return n.end(j)
 }

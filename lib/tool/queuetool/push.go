@@ -61,8 +61,10 @@ func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
 	if err := launch.Confirm(c, server, v.Yes, mistakes, serious, "queue it anyway?"); err != nil {
 		return err
 	}
-	if err := draft.ConfirmDeletions(v.Yes.Yes); err != nil {
-		return err
+	if !v.Yes.Yes {
+		if err := draft.ConfirmDeletions(c, c.CanAsk()); err != nil {
+			return err
+		}
 	}
 	if !v.NodesOnly {
 		if err := install.Rehearse(server.Paths, draft.Push, func(step, line string) error { return v.runHere(c, step, line) }); err != nil {
@@ -70,13 +72,13 @@ func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 	}
 	err = queueBatch(c, draft.Batch, v.waitFlags, v.JSON)
-	if fault.CodeOf(err) == fault.Unhealthy && v.Check != "" {
+	if fault.CodeOf(err) == fault.Unhealthy && v.Check+v.Reload != "" {
 		return fault.Hint(err, "%s\nif a file is wrong, fix it and repeat this push, which replaces the failed one", fault.HintOf(err))
 	}
 	if err != nil || !v.flags().Wanted() || v.Quiet {
 		return err
 	}
-	return draft.NoteReplaced(c)
+	return draft.NoteOldFiles(c)
 }
 
 // runHere runs the command line of a step on the manager, nothing for "".

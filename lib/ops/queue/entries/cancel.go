@@ -42,6 +42,7 @@ func Cancel(ctx context.Context, server *local.Server, o CancelOptions) error {
 	var list []Voiding
 	var remarks []string
 	var finished []error // the entries that no node has yet to run
+	reverse := "to undo it, queue a command that reverses it: iwx-queue add -- COMMAND"
 	for _, name := range names {
 		r, targets, err := FindCommand(ctx, server, name)
 		if err != nil {
@@ -65,6 +66,10 @@ func Cancel(ctx context.Context, server *local.Server, o CancelOptions) error {
 		} else {
 			list = append(list, Voiding{Seq: r.Seq, Line: CommandLine(r.Body), Targets: targets, Nodes: open})
 		}
+		if len(names) == 1 && r.IsUndoable() {
+			reverse = fmt.Sprintf("to restore the old files: iwx-queue undo %d", r.Seq)
+			remarks = append(remarks, "files that nodes have installed stay there; "+reverse)
+		}
 		prefix := ""
 		if len(names) > 1 {
 			prefix = fmt.Sprintf("entry %d is ", r.Seq)
@@ -74,7 +79,7 @@ func Cancel(ctx context.Context, server *local.Server, o CancelOptions) error {
 		}
 	}
 	if len(finished) == len(names) {
-		return fault.Hint(errors.Join(finished[:min(len(finished), maxRemarks)]...), "to undo it, queue a command that reverses it: iwx-queue add -- COMMAND")
+		return fault.Hint(errors.Join(finished[:min(len(finished), maxRemarks)]...), "%s", reverse)
 	}
 	if list != nil {
 		if err := o.cancel(ctx, server, list); err != nil {

@@ -1,7 +1,6 @@
 package pushes
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"path/filepath"
@@ -16,7 +15,6 @@ import (
 	"iwx/lib/queue/baseline"
 	"iwx/lib/queue/install"
 	"iwx/lib/queue/lint"
-	"iwx/lib/state"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
@@ -130,20 +128,6 @@ func (d *Draft) Mistakes() (found []lint.Finding, serious bool) {
 	return found, serious
 }
 
-// ConfirmDeletions asks before the push deletes all that the nodes have in a directory, unless yes is set. An empty or
-// missing directory is more often a failed checkout or mount than an order to delete everything.
-func (d *Draft) ConfirmDeletions(yes bool) error {
-	filled := lists.Set(lists.Map(d.Push.Items, func(it queue.Item) string { return filepath.Dir(it.Path) }))
-	doubtful := lists.Filter(d.Push.Named(), func(it queue.Item) bool {
-		old, isKnown := d.known[it.Path]
-		return it.Kind == queue.ItemTree && !filled[it.Path] || it.Kind == queue.ItemGone && (!isKnown || old.Kind.IsDir())
-	})
-	if doubtful == nil {
-		return nil
-	}
-	return d.Server.Confirm(yes, "this server has nothing in %s: delete all that the nodes have there?", pathList(doubtful))
-}
-
 // pathList returns the quoted paths of the items, and leaves some out if there are many.
 func pathList(items []queue.Item) string {
 	return human.JoinAtMost(lists.Map(items, func(it queue.Item) string { return queue.Quote(it.Path) }), 12)
@@ -207,30 +191,4 @@ func warnOfLinks(server *local.Server, push *queue.Push) {
 		server.Warnf("these symbolic links are copied without their targets: %s", human.JoinAtMost(outside, 3))
 		server.Hint("to copy the targets instead, add --follow-links")
 	}
-}
-
-// KeptIn returns the directory in which nodes keep the files that a push has replaced.
-func KeptIn(op queue.OpID) string { return install.KeptIn(host.At(""), op) }
-
-// NoteReplaced names the nodes on which the finished push has replaced files, since those may have been edited there.
-func (d *Draft) NoteReplaced(ctx context.Context) error {
-	b := d.Batch
-	for i := range b.Drafts {
-		op := queue.OpID{Epoch: b.First.Epoch, Seq: b.First.Seq + uint64(i)}
-		attempts, err := b.Server.Store.LastAttempts(ctx, op)
-		if err != nil {
-			return err
-		}
-		var names []string
-		for _, n := range b.Nodes {
-			a := lists.Find(attempts, func(a state.Attempt) bool { return a.Node == n.ID })
-			if a != nil && bytes.Contains(slices.Concat(a.Stdout.Head, a.Stdout.Tail), []byte(KeptIn(op)+"/")) {
-				names = append(names, n.Name)
-			}
-		}
-		if names != nil {
-			b.Server.Notef("replaced files are kept in %s on %s", KeptIn(op), human.JoinAtMost(names, 12))
-		}
-	}
-	return nil
 }
