@@ -19,15 +19,16 @@ const WhileIdle = "nodes will replay entries once it is running"
 
 // Batch is a list of entries for the same nodes, which are queued together or not at all.
 type Batch struct {
-	Server  *local.Server
-	Targets queue.Targets
-	Nodes   []cluster.Node // the members among the targets, as state.Store.Positions has them
-	Drafts  []state.Draft
-	Voids   []state.Draft     // appended after the entries, in the same transaction
-	Retry   map[string]uint64 // halted nodes that try their entry again afterwards, by ID
-	Remarks []string          // printed after the numbers
-	Quiet   bool              // only warnings are printed
-	First   queue.OpID        // the number of the first entry, once it is queued
+	Server   *local.Server
+	Targets  queue.Targets
+	Nodes    []cluster.Node // the members among the targets, as state.Store.Positions has them
+	Drafts   []state.Draft
+	Voids    []state.Draft     // appended after the entries, in the same transaction
+	Retry    map[string]uint64 // halted nodes that try their entry again afterwards, by ID
+	Remarks  []string          // printed after the numbers
+	Warnings []string          // likewise, even if Quiet is set
+	Quiet    bool              // only warnings are printed
+	First    queue.OpID        // the number of the first entry, once it is queued
 }
 
 // NewBatch returns an empty batch for the audience. It fails if that names an unknown node.
@@ -75,26 +76,33 @@ func (b *Batch) Numbers() string {
 	return fmt.Sprint(b.First.Seq)
 }
 
-// announce prints what was queued, and for which nodes.
+// announce prints what was queued and for which nodes, unless the batch is quiet. It always prints the warnings.
 func (b *Batch) announce(what string) {
-	switch {
-	case b.Quiet:
-		b.Remarks = nil
-	case b.Targets.Scope == queue.ScopeBaseline && len(b.Nodes) == 0:
-		b.Server.Notef("%s for nodes that join later", what)
-	case b.Targets.Scope == queue.ScopeBaseline:
-		b.Server.Notef("%s for %s%s, and those that join later", what, CountNodes(len(b.Nodes)), AtATime(b.Targets))
-	case len(b.Nodes) > 0:
-		b.Server.Notef("%s for %s%s", what, CountNodes(len(b.Nodes)), AtATime(b.Targets))
-	default:
-		b.Server.Notef("%s", what)
-		b.Server.Warnf("there are no nodes yet, and nodes that join later will not replay it")
-		b.Server.Notef("hint: to include future nodes, queue it again with --baseline")
+	if !b.Quiet {
+		b.Server.Notef("%s%s", what, b.describeNodes())
+		for _, remark := range b.Remarks {
+			b.Server.Notef("%s", remark)
+		}
 	}
-	for _, remark := range b.Remarks {
-		b.Server.Notef("%s", remark)
-	}
+	b.Server.WarnAll(b.Warnings)
 	if len(b.Nodes) > 0 {
 		b.Server.WarnIfDown(WhileIdle)
+	} else if b.Targets.Scope != queue.ScopeBaseline {
+		b.Server.Warnf("there are no nodes yet, and nodes that join later will not replay it")
+		b.Server.Hint("to include future nodes, queue it again with --baseline")
 	}
+}
+
+// describeNodes returns the end of the sentence that announces the batch, such as " for 2 nodes".
+func (b *Batch) describeNodes() string {
+	present := " for " + CountNodes(len(b.Nodes)) + AtATime(b.Targets)
+	switch {
+	case b.Targets.Scope == queue.ScopeBaseline && len(b.Nodes) == 0:
+		return " for nodes that join later"
+	case b.Targets.Scope == queue.ScopeBaseline:
+		return present + ", and those that join later"
+	case len(b.Nodes) > 0:
+		return present
+	}
+	return ""
 }

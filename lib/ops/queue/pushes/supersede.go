@@ -25,7 +25,7 @@ func relate(ctx context.Context, b *entries.Batch, push *queue.Push, sensitive b
 	switch shared := queue.Quote(past.shared); {
 	case past.shared == "":
 	case b.Targets.Scope == queue.ScopeNodes || sensitive:
-		b.Remarks = append(b.Remarks, "the baseline is unchanged: nodes that join later will not get this version of "+shared)
+		b.Warnings = append(b.Warnings, "the baseline is unchanged: nodes that join later will not get this version of "+shared)
 	case past.isSame && push.IfChanged && slices.ContainsFunc(b.Nodes, func(n cluster.Node) bool { return n.Settled(past.newest) }):
 		b.Targets.Scope = queue.ScopeMembers // The entry only repairs the nodes' own changes, and need not be kept.
 		b.Remarks = append(b.Remarks, fmt.Sprintf("the baseline already has these files, from entry %d", past.newest))
@@ -105,7 +105,7 @@ func replaceFailed(ctx context.Context, b *entries.Batch, push *queue.Push) (bas
 			differs, drops = differs || !push.Repeats(e.Push), drops || push.Drops(e.Push)
 			files.Prepend(e.Push.Items)
 		case e.Push != nil && slices.Contains(halting, e.Seq) && e.Push.Overlap(push) != "":
-			b.Remarks = append(b.Remarks, fmt.Sprintf("this push does not replace the failed entry %d, which covers other paths or nodes, or deletes", e.Seq))
+			b.Warnings = append(b.Warnings, fmt.Sprintf("this push does not replace the failed entry %d, which covers other paths or nodes, or deletes", e.Seq))
 			fallthrough
 		default:
 			othersWait = list != nil
