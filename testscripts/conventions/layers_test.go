@@ -26,7 +26,7 @@ func layers() [][]string {
 		// the face of the tools
 		{"lib/condition", "lib/cli"},
 		// the log, and running its commands
-		{"lib/queue/attempt/record", "lib/queue/attempt/shim", "lib/queue/attempt", "lib/queue", "lib/queue/baseline", "lib/queue/lint", "lib/queue/install"},
+		{"lib/queue/attempt/record", "lib/queue/attempt/shim", "lib/queue/attempt", "lib/queue", "lib/queue/baseline", "lib/queue/filelint", "lib/queue/lint", "lib/queue/install"},
 		// converging servers to their desired state
 		{"lib/converge", "lib/converge/storage", "lib/converge/firewall"},
 		// load balancing

@@ -12,7 +12,7 @@ import (
 
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
-	"iwx/lib/queue/lint"
+	"iwx/lib/queue/filelint"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
@@ -115,8 +115,8 @@ func (n Node) mustStay(path string, info fs.FileInfo) bool {
 	target, _ := filepath.EvalSymlinks(file) // A dangling link has no content.
 	if f, _, err := openRegular(target); err == nil {
 		defer f.Close()
-		head, _ = io.ReadAll(io.LimitReader(f, lint.NoticeSize))
+		head, _ = io.ReadAll(io.LimitReader(f, filelint.NoticeSize))
 	}
-	return lint.Managed(path, head) || lint.CheckNotState(n.Paths, file) != nil ||
-		slices.ContainsFunc(lint.File(n.Paths, file, path, head), func(f lint.Finding) bool { return f.Name == "personal" })
+	return filelint.Managed(path, head) || filelint.CheckNotState(n.Paths, file) != nil ||
+		slices.ContainsFunc(filelint.File(n.Paths, file, path, head), func(f filelint.Finding) bool { return f.Name == "personal" })
 }

@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"iwx/lib/queue"
-	"iwx/lib/queue/lint"
+	"iwx/lib/queue/filelint"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
@@ -39,7 +39,7 @@ type Reader struct {
 	Follow bool     // symbolic links are replaced by their targets
 
 	Items    []queue.Item
-	Findings []lint.Finding // likely mistakes
+	Findings []filelint.Finding // likely mistakes
 
 	maxFile  int // bytes; 0: MaxEntry
 	size     int64
@@ -62,12 +62,12 @@ func (r *Reader) Read(ctx context.Context, names []string) error {
 		if err != nil {
 			return err
 		}
-		path, inside := lint.Within(r.Paths.Root, path)
+		path, inside := filelint.Within(r.Paths.Root, path)
 		if inside == "/" || path == r.Paths.Root {
 			return fault.New(fault.Usage, "cannot push the root directory")
 		}
 		if r.Delete {
-			if err := lint.CheckDeletable(inside, r.Shares); err != nil {
+			if err := filelint.CheckDeletable(inside, r.Shares); err != nil {
 				return err
 			}
 		}
@@ -124,7 +124,7 @@ func (r *Reader) add(ctx context.Context, inside string) error {
 		}
 	}
 	info, err := os.Lstat(path)
-	if err = errors.Join(err, ctx.Err(), lint.CheckNotState(r.Paths, path)); err != nil {
+	if err = errors.Join(err, ctx.Err(), filelint.CheckNotState(r.Paths, path)); err != nil {
 		return err
 	}
 	switch mode := info.Mode(); {
@@ -148,7 +148,7 @@ func (r *Reader) add(ctx context.Context, inside string) error {
 	if err != nil {
 		return err
 	}
-	r.Findings = append(r.Findings, lint.File(r.Paths, path, inside, it.Content)...)
+	r.Findings = append(r.Findings, filelint.File(r.Paths, path, inside, it.Content)...)
 	if !it.Kind.IsDir() {
 		return nil
 	}

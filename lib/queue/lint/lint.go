@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"iwx/lib/queue"
+	"iwx/lib/queue/filelint"
 	"iwx/lib/sys/host"
 )
 
@@ -219,7 +220,7 @@ func ownDirs() []string { return []string{ownState, "/etc/iwx", "/run/iwx"} }
 // service manager.
 func stopsDaemon(s *simple) bool {
 	args := s.args()
-	isDaemon := func(unit string) bool { return matches(ownDaemon, strings.TrimSuffix(unit, ".service")) }
+	isDaemon := func(unit string) bool { return filelint.Matches(ownDaemon, strings.TrimSuffix(unit, ".service")) }
 	switch s.program() {
 	case "pkill", "killall":
 		if hasShort(args, "0", "") || slices.ContainsFunc(args, func(a string) bool {
@@ -244,7 +245,7 @@ func stopsDaemon(s *simple) bool {
 // removesOwn reports whether s removes the package or the state of iwx.
 func removesOwn(s *simple) bool {
 	args, program := s.args(), s.program()
-	isOwn := func(name string) bool { return matches(ownPackage, name) }
+	isOwn := func(name string) bool { return filelint.Matches(ownPackage, name) }
 	switch program {
 	case "apt-get", "apt", "aptitude", "dnf", "yum", "microdnf", "zypper":
 		values, longs := packageOptions(program)

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/ops/queue/entries"
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
+	"iwx/lib/queue/filelint"
 	"iwx/lib/queue/install"
 	"iwx/lib/queue/lint"
 	"iwx/lib/sys/host"
@@ -62,8 +63,8 @@ type Draft struct {
 	Push *queue.Push
 
 	options  Options
-	findings []lint.Finding // about the files
-	known    baseline.Files // what the baseline has at the pushed paths; set by Prepare
+	findings []filelint.Finding // about the files
+	known    baseline.Files     // what the baseline has at the pushed paths; set by Prepare
 }
 
 // Read reads the files of a push on the manager. It changes nothing.
@@ -115,9 +116,10 @@ func (d *Draft) Prepare(ctx context.Context) error {
 
 // Mistakes returns the likely mistakes in the push. If they are serious, a script must not continue without --yes.
 func (d *Draft) Mistakes() (found []lint.Finding, serious bool) {
-	found, serious = d.findings, d.findings != nil
+	found = lists.Map(d.findings, func(f filelint.Finding) lint.Finding { return lint.Finding(f) })
+	serious = found != nil
 	managed := lists.Filter(d.Push.Items, func(it queue.Item) bool {
-		return it.Kind != queue.ItemParent && lint.Managed(it.Path, it.Content)
+		return it.Kind != queue.ItemParent && filelint.Managed(it.Path, it.Content)
 	})
 	if managed != nil {
 		found = append(found, lint.Finding{

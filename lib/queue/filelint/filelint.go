@@ -1,4 +1,6 @@
-package lint
+// Package filelint knows which files should not be pushed or deleted. It is apart from package lint so that the daemon
+// and the status can compare pushed files without linking the shell parser.
+package filelint
 
 import (
 	"fmt"
@@ -17,6 +19,13 @@ import (
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 )
+
+// Finding is a likely mistake in pushing a file. It converts to a lint.Finding.
+type Finding struct {
+	Name   string // "attributes" or "personal"
+	Detail string // what is wrong, one line
+	Remedy string // what to do instead
+}
 
 // Within returns the path of a file on this machine, and its path inside the root directory of the server
 // (--root). path may be given in either form. Without a root directory, both are path.
@@ -94,7 +103,7 @@ func File(p host.Paths, file, inside string, content []byte) (found []Finding) {
 	_, resolvedInside := Within(p.Root, resolved(file))
 	for why, patterns := range perServer {
 		for _, pattern := range patterns {
-			if matches(inside, pattern) || matches(resolvedInside, pattern) || isHardLinkTo(p.Root, file, pattern) {
+			if Matches(inside, pattern) || Matches(resolvedInside, pattern) || isHardLinkTo(p.Root, file, pattern) {
 				return append(found, Finding{
 					Name: "personal", Detail: fmt.Sprintf("%s: %s", inside, why),
 					Remedy: "change it on each node with a command: iwx-queue add -n NODE -- COMMAND",
@@ -125,7 +134,8 @@ func File(p host.Paths, file, inside string, content []byte) (found []Finding) {
 	return found
 }
 
-func matches(name, pattern string) bool {
+// Matches reports whether a name matches a shell pattern. One that ends with a slash stands for all that is below it.
+func Matches(name, pattern string) bool {
 	if strings.HasSuffix(pattern, "/") {
 		return strings.HasPrefix(name, pattern)
 	}
