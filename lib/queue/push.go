@@ -277,13 +277,19 @@ func (p *Push) String() string {
 // CommandLine returns the command that pushes some paths with the flags of this push. deletes adds --delete.
 func (p *Push) CommandLine(paths []string, deletes bool) string {
 	argv := append([]string{"iwx-queue", "push"}, p.Flags...)
-	if p.Exact && !p.Deletes() && !slices.Contains(argv, "--follow-links") { // An earlier version has not recorded it.
+	if p.FollowsLinks() && !slices.Contains(argv, "--follow-links") {
 		argv = append(argv, "--follow-links")
 	}
 	if deletes {
 		argv = append(argv, "--delete")
 	}
 	return Join(slices.Concat(argv, p.commandFlags(), paths))
+}
+
+// FollowsLinks reports whether the push had --follow-links. For an entry without Flags, that follows from Exact, unless
+// the push deletes.
+func (p *Push) FollowsLinks() bool {
+	return slices.Contains(p.Flags, "--follow-links") || p.Exact && !p.Deletes()
 }
 
 // commandFlags returns the flags for the check and the reload.

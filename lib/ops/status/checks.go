@@ -11,6 +11,7 @@ import (
 	mailops "iwx/lib/ops/mail"
 	"iwx/lib/ops/node/maintenance"
 	"iwx/lib/ops/queue/catchup"
+	"iwx/lib/ops/queue/stale"
 	"iwx/lib/ops/sites/certstatus"
 	"iwx/lib/ops/sites/sitehost"
 )
@@ -46,6 +47,7 @@ func (r *inspection) managerChecks() []check {
 		infallible(r.reportDatabases),
 		r.ask(dnsops.ZoneConditions),
 		infallible(r.reportMaintenance),
+		infallible(r.reportBaseline),
 		r.ask(sitehost.CronConditions),
 		r.reportNetwork,
 		r.reportFailover,
@@ -104,6 +106,11 @@ func infallible(report func()) check {
 // reportMaintenance reports the reboots and upgrades that servers need, or that are under way.
 func (r *inspection) reportMaintenance() {
 	r.Own = append(r.Own, maintenance.Conditions(r.Ctx, r.Server, r.Nodes)...)
+}
+
+// reportBaseline reports the files of which a new node would get another version than the servers have.
+func (r *inspection) reportBaseline() {
+	r.Own = append(r.Own, stale.Conditions(r.Ctx, r.Server, askLimit)...)
 }
 
 // reportMemory gives advice if servers lack the memory to run all sites.

@@ -14,8 +14,9 @@ type Entry struct {
 	queue.OpID
 	Targets queue.Targets
 	Push    *queue.Push // nil: any other command
-	IsSite  bool        // the command is iwx's own, for a site, and depends on no particular version of a file
-	Skipped bool        // on at least one node
+	Argv    []string
+	IsSite  bool // the command is iwx's own, for a site, and depends on no particular version of a file
+	Skipped bool // on at least one node
 }
 
 // Plan finds the pushes that a new node does not need. It gets the entries of the baseline, newest first.

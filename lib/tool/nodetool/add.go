@@ -12,6 +12,7 @@ import (
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/local"
+	"iwx/lib/ops/queue/stale"
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
@@ -116,7 +117,18 @@ func (v *addVerb) invitation(c *cli.Context, server *local.Server) (_ *cluster.T
 		}
 	}
 
+	warnOfStaleFiles(c, server)
 	return &cluster.Token{Name: v.Name, Address: address, From: from, Rejoin: rejoin, Standby: v.Standby}, nil
+}
+
+// warnOfStaleFiles names the files of which the new node would get another version than the servers have.
+func warnOfStaleFiles(c *cli.Context, server *local.Server) {
+	for _, found := range stale.Conditions(c, server, 10*time.Second) {
+		c.Warnf("%s", found.Describe(c.Now()))
+		if found.Hint != "" {
+			c.Hint(found.Hint)
+		}
+	}
 }
 
 // issue completes and saves an invitation, which revokes an earlier one for the name, and returns its token.
