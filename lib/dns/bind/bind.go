@@ -252,22 +252,36 @@ func (s *Server) FollowChange(want *dnsitem.Secondary) (change string, err error
 }
 
 // Leave removes the include lines, configuration files and zones of iwx from BIND. named goes on serving the
-// administrator's zones.
+// administrator's zones. If these name the lists called NodesName, one file stays to define them, since BIND would
+// reject its whole configuration otherwise.
 func (s *Server) Leave(ctx context.Context) error {
 	p := &fileChanges{pending: atomicfile.Exists(s.pendingFile())}
 	o, err := s.readOptions()
 	if err != nil {
 		return err
 	}
+	list, err := s.statements()
+	if err != nil {
+		return err
+	}
+	unwanted := []string{s.ours(), s.options()}
+	if usesLists(list) && !definesLists(list) && o.includedBy[s.ours()] != "" {
+		unwanted = []string{s.options()}
+		changes, err := p.file(s.ours(), heading+emptyLists, 0o640)
+		if err != nil {
+			return err
+		}
+		p.conf = changes
+	}
 	for _, path := range []string{o.includedBy[s.options()], o.includedBy[s.ours()], s.include} {
 		if !atomicfile.Exists(path) {
 			continue // it was removed, and our lines with it
 		}
-		if err := p.edit(path, s.withoutIncludes); err != nil {
+		if err := p.edit(path, func(text string) string { return s.withoutIncludes(text, unwanted) }); err != nil {
 			return err
 		}
 	}
-	for _, path := range []string{s.ours(), s.options()} {
+	for _, path := range unwanted {
 		if atomicfile.Exists(path) {
 			p.remove(path)
 			p.conf = true

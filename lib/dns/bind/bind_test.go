@@ -491,6 +491,43 @@ func TestByHand(t *testing.T) {
 	c.web1.comes("www.hand.example", "", atOnce())
 }
 
+// TestByHandChangesRole: a manager with a zone that names iwx's lists can become a node, and serves the zone throughout.
+func TestByHandChangesRole(t *testing.T) {
+	if !alone(t) {
+		return
+	}
+	c := newCluster(t)
+	c.serve(t, zoneOf("a.example", "192.0.2.80"))
+	former := c.manager
+	file := former.Root + "/hand.zone"
+	writeFile(t, file, zoneOf("hand.example", "192.0.2.90").Text(1))
+	local, err := atomicfile.ReadText(former.include)
+	if err != nil {
+		t.Fatal(err)
+	}
+	writeFile(t, former.include, local+fmt.Sprintf("zone \"hand.example\" { type primary; file %q; %s };\n", file, Stanza()))
+	mustAsk(t, former, "reconfig")
+
+	for range 2 {
+		if err := former.Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	former.comes("www.a.example", "", atOnce())
+	former.comes("www.hand.example", "192.0.2.90", atOnce())
+
+	// The successor has a newer version of the zone, which this server cannot fetch.
+	c.manager, c.primary.Secondaries = c.web1, []Peer{former.peer("former.iwx")}
+	newer := zoneOf("hand.example", "192.0.2.91")
+	c.serve(t, zoneOf("a.example", "192.0.2.81"), newer)
+	c.follow(t, former)
+	former.comes("www.a.example", "192.0.2.81", catchUp())
+	former.comes("www.hand.example", "192.0.2.90", atOnce())
+	if behind, err := former.Behind(t.Context(), c.of(former)); behind != nil || err != nil {
+		t.Errorf("behind with %q, %v", behind, err)
+	}
+}
+
 func mustAsk(t *testing.T, b *named, words ...string) {
 	t.Helper()
 	if _, err := b.ask(t.Context(), words...); err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"iwx/lib/dns/dnsitem"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // askLimit limits how long an answer takes: the servers are in one network.
@@ -214,6 +215,12 @@ func (s *Server) Behind(ctx context.Context, want *dnsitem.Secondary) (zones []s
 			served = append(served, strings.TrimSuffix(ptr.Ptr, "."))
 		}
 	}
+	list, err := s.statements()
+	if err != nil {
+		return nil, err
+	}
+	byHand := lists.Set(lists.Map(list, statement.zone)) // This server does not fetch those.
+	served = slices.DeleteFunc(served, func(zone string) bool { return byHand[zone] })
 	slices.Sort(served)
 	for _, zone := range slices.Insert(served, 0, Catalog) {
 		newest, err := manager.serial(ctx, zone)

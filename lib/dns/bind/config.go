@@ -159,6 +159,18 @@ func (s *Server) zoneStatement(zone string) (*statement, error) {
 	return lists.Find(list, func(st statement) bool { return st.zone() == strings.ToLower(zone) }), err
 }
 
+// definesLists reports whether the administrator has defined a list called NodesName.
+func definesLists(list []statement) bool {
+	return slices.ContainsFunc(list, func(st statement) bool {
+		return len(st.words) > 1 && st.words[1] == NodesName && (st.is("acl") || st.is("primaries") || st.is("masters"))
+	})
+}
+
+// usesLists reports whether a statement, at any depth, names a list called NodesName.
+func usesLists(list []statement) bool {
+	return slices.ContainsFunc(list, func(st statement) bool { return st.is(NodesName) || usesLists(st.block) })
+}
+
 // options are the administrator's options.
 type options struct {
 	file   string // that has them; "" if there are none
@@ -229,12 +241,12 @@ func withLine(text, line string, offset int) string {
 	return before + line + strings.TrimPrefix(after, "\n")
 }
 
-// withoutIncludes removes the lines that only include one of our files.
-func (s *Server) withoutIncludes(text string) string {
+// withoutIncludes removes the lines that only include one of the files.
+func (s *Server) withoutIncludes(text string, files []string) string {
 	var kept strings.Builder
 	for line := range strings.Lines(text) {
 		p := parser{text: line}
-		if st := (statement{words: []string{p.next(), strings.Trim(p.next(), `"`)}}); !s.owns(s.included(st)) || p.next() != ";" || p.next() != "" {
+		if st := (statement{words: []string{p.next(), strings.Trim(p.next(), `"`)}}); !slices.Contains(files, s.included(st)) || p.next() != ";" || p.next() != "" {
 			kept.WriteString(line)
 		}
 	}

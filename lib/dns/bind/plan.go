@@ -258,7 +258,15 @@ func (s *Server) planRemoval(p *fileChanges, kept []Zone) {
 // planSecondary plans what a secondary needs.
 func (s *Server) planSecondary(want *dnsitem.Secondary) (*fileChanges, error) {
 	p := &fileChanges{pending: atomicfile.Exists(s.pendingFile())}
-	return p, s.configure(p, s.renderSecondary(secondaryConf, want), func(o options) string {
+	list, err := s.statements()
+	if err != nil {
+		return nil, err
+	}
+	conf := s.renderSecondary(secondaryConf, want)
+	if !definesLists(list) {
+		conf += emptyLists
+	}
+	return p, s.configure(p, conf, func(o options) string {
 		// A node fetches a batch of zones in seconds: by default, named asks for 20 a second and
 		// fetches 2 at a time.
 		return heading + o.notSetAlready(fmt.Sprintf("allow-notify { key %q; };", want.Key.Name), "serial-query-rate 500;", "transfers-per-ns 20;", "transfers-in 50;") +

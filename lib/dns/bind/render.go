@@ -86,6 +86,12 @@ zone "{{.Catalog}}" {
 };
 `
 
+// emptyLists defines the lists called NodesName on a server that is not the primary, where the administrator's own zones
+// may still name them.
+const emptyLists = `acl "` + NodesName + `" { none; };
+primaries "` + NodesName + `" { };
+`
+
 // secondaryCatalog has a node's named follow the catalog. BIND 9.16 does not know default-primaries, the
 // other name of default-masters.
 const secondaryCatalog = `catalog-zones {
