@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -50,6 +49,9 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	}
 	if is, _ := os.ReadFile(s.clusterCertificate()); !bytes.Equal(is, s.identity.Certificate) {
 		return "install this server's renewed certificate in Postfix", nil
+	}
+	if s.needsTraining() {
+		return "load the spam filter's training", nil
 	}
 	if a.Root != "" { // the rest concerns the whole machine
 		return "", nil
@@ -100,6 +102,10 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err := s.endNode(ctx); err != nil {
 		return err
 	}
+	last, _ := atomicfile.ReadText(s.applied())
+	if err := s.saveDisplaced(last == item.Digest()); err != nil {
+		return err
+	}
 	_, interrupted := os.Stat(s.applied()) // an earlier run, perhaps before the programs had what it wrote
 	if err := atomicfile.Remove(s.applied()); err != nil {
 		return err
@@ -112,18 +118,19 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err := s.writeData(ctx, d); err != nil {
 		return err
 	}
+	trained, companions := s.loadTraining(ctx, a.Root == "") // reported last: mail passes or waits without them
 	filter, err := s.writeFilter()
 	if err != nil {
 		return err
 	}
+	filter = filter || trained
 	srs, err := s.writeSRS(d)
 	if err != nil {
 		return err
 	}
-	var companions error // reported last: mail passes or waits without them
-	if a.Root == "" {    // first, so that Postfix finds them at their new addresses
+	if a.Root == "" { // first, so that Postfix finds them at their new addresses
 		if filter || s.filter && !s.answers(ctx) {
-			companions = startFilter(ctx, filter)
+			companions = errors.Join(companions, startFilter(ctx, filter))
 		}
 		if s.srs && (srs || interrupted != nil) || !s.srsRuns(ctx) {
 			companions = errors.Join(companions, startSRS(ctx))
@@ -150,7 +157,7 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 		return err
 	}
 	if a.Root != "" { // it is the network of another server
-		return nil
+		return companions
 	}
 	if s.spec.HasMailboxes {
 		s.dovecot.raiseInotify()
@@ -214,10 +221,8 @@ func (s *server) keep() error {
 	return nil
 }
 
-// endNode restores the originals of Postfix on a manager that was a node before. The manager's settings leave
-// alone what an administrator may have chosen there, such as a smart host, and a node's relay all mail to the
-// quorum IP, which is this server's own now. What the administrator has added since to the settings of shared stays, and so
-// does inet_interfaces, a change of which needs a restart.
+// endNode removes a node's settings from Postfix on a manager that was a node before. They would relay all mail to the
+// quorum IP, which is this server's own now.
 func (s *server) endNode(ctx context.Context) error {
 	if !s.spec.HasMailboxes {
 		return nil
@@ -234,22 +239,7 @@ func (s *server) endNode(ctx context.Context) error {
 	if err := atomicfile.Write(s.promoted(), nil, 0o600); err != nil {
 		return err
 	}
-	added, err := s.postconf(ctx, "inet_interfaces", "local_login_sender_maps", "sender_canonical_maps", "smtpd_milters", "non_smtpd_milters", "smtpd_data_restrictions")
-	if err != nil {
-		return err
-	}
-	for _, name := range []string{"master.cf", "main.cf"} { // the last has relay_domains
-		file := filepath.Join(s.Postfix, name)
-		text, err := os.ReadFile(file + Former)
-		if err == nil {
-			err = atomicfile.Write(file, text, 0o644)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	_, err = s.postconf(ctx, append([]string{"-e"}, strings.Split(added, "\n")...)...)
-	return err
+	return s.dropNodeSettings(ctx)
 }
 
 // load has the programs use their new configuration. On a real server, it also starts them.
@@ -291,10 +281,11 @@ func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
 	if err := item.Decode(spec); err != nil {
 		return err
 	}
-	for _, file := range p.originals() {
-		if err := os.Rename(file+Former, file); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
+	if err := p.releasePostfix(ctx, spec); err != nil {
+		return err
+	}
+	if err := os.Rename(p.config()+Former, p.config()); err != nil && !errors.Is(err, fs.ErrNotExist) { // All of it is iwx's.
+		return err
 	}
 	if err := errors.Join(realip.ReloadPostfix(ctx, a.Root), realip.ReloadDovecot(ctx, a.Root)); err != nil {
 		return err

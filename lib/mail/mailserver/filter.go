@@ -161,7 +161,7 @@ func (p Places) removeFilter() (found bool, err error) {
 			return found, err
 		}
 	}
-	return found, errors.Join(os.RemoveAll(filepath.Dir(p.Key(""))), os.RemoveAll(p.Counts), os.RemoveAll(p.sent()))
+	return found, errors.Join(os.RemoveAll(filepath.Dir(p.Key(""))), os.RemoveAll(p.Counts), os.RemoveAll(p.sent()), p.giveUpTraining())
 }
 
 // writeKeys writes the keys, which rspamd reads when it signs.
@@ -191,18 +191,19 @@ func (s *server) writeKeys(ctx context.Context, keys map[string]string) error {
 	return err
 }
 
+const filterUnit = "rspamd.service"
+
 // startFilter has rspamd run, if it is installed. After a change of its configuration it starts again; else a
 // running one goes on, which may need a minute until it answers for the first time.
 func startFilter(ctx context.Context, changed bool) error {
 	if !mail.HasFilter() {
 		return nil
 	}
-	const unit = "rspamd.service"
-	err := systemd.KeepRunning(ctx, unit)
+	err := systemd.KeepRunning(ctx, filterUnit)
 	if err == nil && changed {
-		err = systemd.Do(ctx, "restart", unit)
+		err = systemd.Do(ctx, "restart", filterUnit)
 	}
-	return fault.Hint(err, "journalctl -u %s", unit)
+	return fault.Hint(err, "journalctl -u %s", filterUnit)
 }
 
 // answers reports whether rspamd runs.

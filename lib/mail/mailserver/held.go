@@ -60,6 +60,9 @@ func StopRelay(ctx context.Context) error {
 	return errors.Join(systemd.Do(ctx, "stop --no-block", "dovecot.service"), p.pause(ctx))
 }
 
+// The setting of main.cf with which pause disables all services.
+const pauseSetting, pausedServices = "master_service_disable", "inet unix fifo pass"
+
 // pause has Postfix close its ports and end all its services, until it is reloaded with another main.cf. Stopping and starting
 // it would take seconds longer, because it checks all its files then.
 func (p Places) pause(ctx context.Context) error {
@@ -81,7 +84,7 @@ func (p Places) pause(ctx context.Context) error {
 	if err != nil || master == 0 {
 		return err
 	}
-	if _, err := p.postconf(ctx, "-e", "master_service_disable = inet unix fifo pass"); err != nil {
+	if _, err := p.postconf(ctx, "-e", pauseSetting+" = "+pausedServices); err != nil {
 		return err
 	}
 	if err := syscall.Kill(master, syscall.SIGHUP); err != nil {

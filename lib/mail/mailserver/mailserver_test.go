@@ -210,6 +210,7 @@ func TestApply(t *testing.T) {
 			if _, err := PlacesAt(a.Root).postconf(t.Context(), "-e", "local_login_sender_maps = inline:{{shop=shop @company.example}}, static:*"); err != nil {
 				t.Fatal(err)
 			}
+			before["etc/postfix/main.cf"] = strings.Replace(before["etc/postfix/main.cf"], "shop=*", "shop=shop @company.example", 1) // It outlasts iwx.
 			if item, err = converge.Make(mailitem.Kind, "cluster", manager()); err != nil {
 				t.Fatal(err)
 			}

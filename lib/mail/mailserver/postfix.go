@@ -43,10 +43,16 @@ func MainCF(p Places, s *Spec, kind string, srs bool) []string {
 	} else {
 		list = append(list, "inet_interfaces = all")
 	}
+	return append(list, roleCF(p, s, kind, srs)...)
+}
+
+// roleCF returns those settings of MainCF that depend on whether the server is the manager or a node.
+func roleCF(p Places, s *Spec, kind string, srs bool) []string {
+	table := func(name string) string { return kind + ":" + p.Table(name) }
 	if s.HasMailboxes {
-		return append(list, managerCF(p, s, table, srs)...)
+		return managerCF(p, s, table, srs)
 	}
-	return append(list, nodeCF(p, s, table)...)
+	return nodeCF(p, s, table)
 }
 
 func managerCF(p Places, s *Spec, table func(string) string, srs bool) []string {

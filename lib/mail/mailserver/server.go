@@ -49,7 +49,7 @@ func (a *Applier) find(ctx context.Context, item converge.Item) (*server, error)
 	if err := item.Decode(s.spec); err != nil {
 		return nil, err
 	}
-	if _, err := exec.LookPath("postconf"); err != nil {
+	if !hasPostfix() {
 		return nil, lacks("Postfix")
 	}
 	if _, err := exec.LookPath("doveconf"); err != nil {
@@ -88,12 +88,22 @@ func (a *Applier) find(ctx context.Context, item converge.Item) (*server, error)
 // values returns settings of Postfix with their variables expanded. Those that its version lacks are left out.
 func (p Places) values(ctx context.Context, names ...string) (map[string]string, error) {
 	out, err := p.postconf(ctx, append([]string{"-x"}, names...)...)
+	return parseValues(out), err
+}
+
+// parseValues reads the output of postconf.
+func parseValues(out string) map[string]string {
 	values := map[string]string{}
 	for line := range strings.Lines(out) {
 		name, value, _ := strings.Cut(line, " =")
 		values[name] = strings.TrimSpace(value)
 	}
-	return values, err
+	return values
+}
+
+func hasPostfix() bool {
+	_, err := exec.LookPath("postconf")
+	return err == nil
 }
 
 // PlacesAt returns where the files below a root directory are, except those that only Postfix can name.
@@ -186,34 +196,62 @@ func (s *server) changes(ctx context.Context) (list [][]string, err error) {
 // anySender is the default of local_login_sender_maps.
 const anySender = "static:*"
 
-// shared returns the settings that have a value of iwx beside those of the administrator.
-func (s *server) shared(ctx context.Context) (list []string, err error) {
-	type setting struct{ name, own string }
-	table := func(name string) string { return s.tables + ":" + s.Table(name) }
-	filter := milter
+// sharedSetting is a setting that has a value of iwx beside those of the administrator.
+type sharedSetting struct{ name, own string }
+
+// milter returns this server's entry in the lists of milters.
+func (s *server) milter() string {
 	if s.justPromoted() {
-		filter = strictMilter
+		return strictMilter
 	}
-	settings := []setting{{"local_login_sender_maps", table(logins)}, {"sender_canonical_maps", table("senders")}, {"smtpd_milters", filter}, {"non_smtpd_milters", filter},
-		{"smtpd_restriction_classes", askUser + " " + checkSender}, {"smtpd_data_restrictions", checkSender}}
-	if s.spec.HasMailboxes {
-		settings = append(settings, setting{"transport_maps", table("transport")}, setting{"alias_maps", table("forwards")}, setting{"milter_header_checks", "regexp:" + s.Table("filtered")},
-			setting{"smtp_header_checks", "regexp:" + s.Table("outgoing")}, setting{"lmtp_header_checks", "regexp:" + s.Table("delivered")},
-			setting{"sender_dependent_default_transport_maps", smartHostValue(table(smartHost), "route")})
+	return milter
+}
+
+func (s *server) sharedSettings() []sharedSetting {
+	table := func(name string) string { return s.tables + ":" + s.Table(name) }
+	settings := []sharedSetting{
+		{"local_login_sender_maps", table(logins)},
+		{"sender_canonical_maps", table("senders")},
+		{"smtpd_milters", s.milter()},
+		{"non_smtpd_milters", s.milter()},
+		{"smtpd_restriction_classes", askUser + " " + checkSender},
+		{"smtpd_data_restrictions", checkSender},
 	}
-	values, err := s.values(ctx, lists.Map(settings, func(s setting) string { return s.name })...)
+	if !s.spec.HasMailboxes {
+		return settings
+	}
+	return append(settings, []sharedSetting{
+		{"transport_maps", table("transport")},
+		{"alias_maps", table("forwards")},
+		{"milter_header_checks", "regexp:" + s.Table("filtered")},
+		{"smtp_header_checks", "regexp:" + s.Table("outgoing")},
+		{"lmtp_header_checks", "regexp:" + s.Table("delivered")},
+		{"sender_dependent_default_transport_maps", smartHostValue(table(smartHost), "route")},
+	}...)
+}
+
+// othersIn returns the administrator's part of the value of a shared setting.
+func (s *server) othersIn(value string, setting sharedSetting) string {
+	own := strings.NewReplacer(setting.own, "", milter, "", strictMilter, "", s.spec.formerMilter(), "", userPolicy, "")
+	return strings.Trim(own.Replace(value), " ,")
+}
+
+// shared returns the shared settings as they should be.
+func (s *server) shared(ctx context.Context) (list []string, err error) {
+	settings := s.sharedSettings()
+	values, err := s.values(ctx, lists.Map(settings, func(s sharedSetting) string { return s.name })...)
 	if err != nil {
 		return nil, err
 	}
 	for _, setting := range settings {
 		value, known := values[setting.name]
-		others := strings.Trim(strings.NewReplacer(setting.own, "", milter, "", strictMilter, "", s.spec.formerMilter(), "", userPolicy, "").Replace(value), " ,")
+		others := s.othersIn(value, setting)
 		switch {
 		case !known:
 			continue
 		case setting.name == "transport_maps", setting.name == "local_login_sender_maps":
 			value = strings.TrimSpace(setting.own + " " + others) // the first one wins
-		case setting.own == filter && !s.filter:
+		case setting.own == s.milter() && !s.filter:
 			value = others
 		default:
 			value = strings.TrimSpace(others + " " + setting.own)
@@ -223,7 +261,7 @@ func (s *server) shared(ctx context.Context) (list []string, err error) {
 	return list, nil
 }
 
-// originals are the files that Remove restores.
+// originals are the files of which keep makes copies.
 func (p Places) originals() []string {
 	return []string{p.config(), filepath.Join(p.Postfix, "main.cf"), filepath.Join(p.Postfix, "master.cf")}
 }
@@ -237,7 +275,7 @@ func (p Places) dirs() []string {
 // others than the server's own users. It fails if Postfix is not installed.
 func Found(ctx context.Context, root string) (settings []string, err error) {
 	p := PlacesAt(root)
-	if _, err := exec.LookPath("postconf"); err != nil {
+	if !hasPostfix() {
 		return nil, lacks("Postfix")
 	}
 	out, err := p.postconf(ctx, "-n")

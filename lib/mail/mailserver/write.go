@@ -80,16 +80,8 @@ func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
 // names returns the names for which mail is for the server's own users: its own, and those that the former
 // main.cf lists.
 func (s *server) names(ctx context.Context) ([]string, error) {
-	dir, err := os.MkdirTemp("", "iwx-mail-")
-	if err != nil {
-		return nil, err
-	}
-	defer os.RemoveAll(dir)
-	if err := os.Symlink(filepath.Join(s.Postfix, "main.cf"+Former), filepath.Join(dir, "main.cf")); err != nil {
-		return nil, err
-	}
-	out, err := command.Output(ctx, "postconf", "-c", dir, "-x", "-h", "mydestination")
-	names := strings.FieldsFunc(strings.ToLower(s.Hostname+" "+out), func(r rune) bool { return r == ' ' || r == ',' || r == '\n' })
+	values, err := s.originalValues(ctx, "mydestination")
+	names := strings.FieldsFunc(strings.ToLower(s.Hostname+" "+values["mydestination"]), func(r rune) bool { return r == ' ' || r == ',' || r == '\n' })
 	return slices.DeleteFunc(names, func(name string) bool { return strings.ContainsAny(name, ":/!{}[]$") }), err // tables, files and patterns
 }
 
