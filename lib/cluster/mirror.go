@@ -14,4 +14,7 @@ type Lack struct {
 	Detail string `json:"detail"` // what would not work
 	Hint   string `json:"hint"`
 	Vital  bool   `json:"vital,omitempty"` // a takeover would take the sites or mail down
+
+	Tolerable bool `json:"tolerable,omitempty"`  // automatic failover can be armed in spite of it
+	OnManager bool `json:"on_manager,omitempty"` // the hint is not about the standby
 }

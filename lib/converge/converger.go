@@ -222,6 +222,40 @@ func (c *Converger) Converge(ctx context.Context, rev Revision) (Status, error) 
 	return c.converge(ctx, &rev, allItems)
 }
 
+// Withdraw removes the applied items that are not in kept, and leaves the others as they are until the next document
+// comes. It is Converge otherwise.
+func (c *Converger) Withdraw(ctx context.Context, kept []Item) (Status, error) {
+	return c.converge(ctx, new(Document{Items: kept}.Revision()), onlyRemovals)
+}
+
+// Adopt records items that were applied under another journal, unless this one knows them already. Like any other, they
+// are removed when a document lacks them.
+func (c *Converger) Adopt(ctx context.Context, items []Item) error {
+	if len(items) == 0 {
+		return nil
+	}
+	if c.Lock != nil {
+		unlock, err := c.Lock(ctx)
+		if err != nil {
+			return err
+		}
+		defer unlock()
+	}
+	saved, err := c.Journal.Load(ctx)
+	if err != nil {
+		return err
+	}
+	for _, item := range items {
+		if indexOf(saved.Begun, item) >= 0 {
+			continue
+		}
+		if err := c.Journal.Begin(ctx, item); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // converge saves rev as the desired document and applies it; with nil, it applies the saved document, if
 // there is one. scope selects the items to try. It holds c.Lock meanwhile.
 func (c *Converger) converge(ctx context.Context, rev *Revision, scope scope) (Status, error) {

@@ -47,7 +47,7 @@ func (p *pass) run(ctx context.Context) {
 			p.removals = append(p.removals, r)
 		}
 	}
-	if ctx.Err() != nil {
+	if ctx.Err() != nil || p.scope == onlyRemovals {
 		return
 	}
 	for _, item := range p.items {
@@ -195,6 +195,7 @@ type scope int
 const (
 	allItems scope = iota
 	dueItems       // all except failed items whose retry is not due
+	onlyRemovals
 )
 
 // Whether try removes the item.
@@ -233,7 +234,7 @@ func (p *pass) try(ctx context.Context, item Item, removal bool, waitsFor string
 // to try the item.
 func (p *pass) skipped(item Item, removal bool) *Result {
 	i := slices.IndexFunc(p.old.Items, func(r Result) bool { return r.item().same(item) && r.Removal == removal })
-	if i < 0 || p.scope == allItems {
+	if i < 0 || p.scope != dueItems {
 		return nil
 	}
 	last := &p.old.Items[i]

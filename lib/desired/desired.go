@@ -222,7 +222,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 			continue
 		}
 		var profile items
-		profile.add(converge.Make(KindManager, "address", ManagerSpec{Addresses: c.Identity.ManagerAddresses()}))
+		profile.add(converge.Make(cluster.KindManager, "address", cluster.ManagerSpec{Addresses: c.Identity.ManagerAddresses(), Name: c.Identity.Name}))
 		c.addFirewall(&profile, n.ID)
 		c.addMounts(&profile, n)
 

@@ -1,19 +1,8 @@
 package desired
 
 import (
-	"net/netip"
-
 	"iwx/lib/cluster"
 )
-
-// KindManager is the kind of the item with the addresses of the manager.
-const KindManager = "manager"
-
-// ManagerSpec lists the addresses of the manager's API, the quorum IP first. There are several
-// while that moves.
-type ManagerSpec struct {
-	Addresses []netip.AddrPort `json:"addresses"`
-}
 
 // NodesWithOldProfile returns the names of the nodes that have not applied their present profile. They may not
 // know the manager's new address yet.

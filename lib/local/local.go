@@ -103,7 +103,7 @@ func (s *Server) CheckManager(what string) error {
 	}
 	return fault.Hint(
 		fault.New(fault.Failed, "this server is node %s of cluster %s; %s", s.Identity.Name, s.Identity.ClusterName, what),
-		"run this on the manager, at %s", s.Identity.Manager.Addr())
+		"run this on the manager, at %s", s.ManagerPlace())
 }
 
 // CheckFence fails if another manager has replaced this one.

@@ -6,6 +6,8 @@ import (
 	"os"
 
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/fault"
 )
 
 // WriteSettings replaces the text of iwx.toml. The file keeps its mode and owner. A new one is for root alone: it can
@@ -50,4 +52,27 @@ func PutSettingsBack(c interface{ Notef(string, ...any) }, path, text string) er
 	c.Notef("%s", note)
 	c.Notef("hint: run systemctl reload iwx-queued to apply the settings")
 	return nil
+}
+
+// InheritSettings returns text, the iwx.toml of a manager that this server replaces, with this server's own settings
+// from the file at path; see conf.Inherit. If that fails, it warns and returns text, since a takeover must go on.
+func InheritSettings(c interface{ Warnf(string, ...any) }, path, text string) string {
+	own, err := atomicfile.ReadText(path)
+	var result []byte
+	if err == nil {
+		result, err = conf.Inherit(path, []byte(text), []byte(own))
+	}
+	if err != nil {
+		c.Warnf("the manager's settings replace this server's own: %s", fault.Message(err))
+		return text
+	}
+	return string(result)
+}
+
+// RecoverSettings is PutSettingsBack on a promoted standby, which keeps its own settings.
+func RecoverSettings(c UI, path, text string) error {
+	if text == "" {
+		return nil
+	}
+	return PutSettingsBack(c, path, InheritSettings(c, path, text))
 }

@@ -139,7 +139,11 @@ func Standby(m *cluster.MirrorStatus, now time.Time) (list []condition.Condition
 		list = append(list, replicaCondition(r))
 	}
 	for _, lack := range m.Lacks {
-		list = append(list, condition.Condition{Kind: condition.KindStandby, Item: lack.Name, State: "incomplete", Severity: condition.Warning, Detail: lack.Detail, Hint: "on {node}: " + lack.Hint})
+		hint := "on {node}: " + lack.Hint
+		if lack.OnManager {
+			hint = lack.Hint
+		}
+		list = append(list, condition.Condition{Kind: condition.KindStandby, Item: lack.Name, State: "incomplete", Severity: condition.Warning, Detail: lack.Detail, Hint: hint})
 	}
 	return list
 }

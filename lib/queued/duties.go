@@ -62,6 +62,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 		duty("pools", m.pools.Run),
 		duty("jobs", m.jobs.Run),
 		duty("mail guard", func(ctx context.Context) error { return mailserver.RunGuard(ctx, s.Root, m.rules.Guard) }),
+		m.periodic("spam training", daemon.Every(2*time.Minute), m.role.SaveTraining, "cannot save the spam filter's training"),
 		duty("lease", func(ctx context.Context) error { return m.jobs.RenewLease(ctx, m.rules) }),
 		duty("mounts", m.mounts.Run),
 		duty("certificates", m.renewer.Run),

@@ -61,9 +61,13 @@ func Explain(err error) error {
 
 // DeleteTables deletes all tables of this package, as far as it can.
 func DeleteTables(ctx context.Context) {
-	for _, t := range []Table{Internal, Diverted, Direct, Banned} {
-		_ = t.Put(ctx, "")
-	}
+	_, _ = Internal.Put(ctx, ""), Banned.Put(ctx, "")
+	DeleteBalancerTables(ctx)
+}
+
+// DeleteBalancerTables deletes the tables that belong to load balancing, as far as it can.
+func DeleteBalancerTables(ctx context.Context) {
+	_, _ = Diverted.Put(ctx, ""), Direct.Put(ctx, "")
 }
 
 // Chain returns a base chain that accepts what its rules, one per line, do not drop.

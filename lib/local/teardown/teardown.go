@@ -38,6 +38,7 @@ type Setup struct {
 	host.Paths
 	Store   *state.Store // open; nil after All has succeeded
 	OwnUnit string       // the unit of this process, which is only disabled; "" for a tool
+	Rejoins bool         // The server continues as a node, and keeps what its sites use and its history.
 }
 
 // EndUnit disables a unit and stops it. Without systemd, and with a root directory of its own, it does
@@ -90,7 +91,7 @@ func (s *Setup) All(ctx context.Context) (kept []string, err error) {
 		return kept, err
 	}
 	s.Store = nil
-	left, err := Sweep(s.Paths)
+	left, err := sweep(s.Paths, s.Rejoins)
 	if left != "" {
 		kept = append(kept, left)
 	}
@@ -132,7 +133,9 @@ func (s *Setup) undo(ctx context.Context, u state.Undo) (kept string, err error)
 // Sweep removes the state file first, since without it this server is not set up. Then it removes the files
 // that belong to the state, also those of a run that was killed. If the directory of the state has other
 // files, it stays, and kept names it with the reason.
-func Sweep(paths host.Paths) (kept string, err error) {
+func Sweep(paths host.Paths) (kept string, err error) { return sweep(paths, false) }
+
+func sweep(paths host.Paths, rejoins bool) (kept string, err error) {
 	for _, suffix := range []string{"", "-wal", "-shm", ".next", ".write"} {
 		if err := atomicfile.Remove(paths.State + suffix); err != nil {
 			return "", err
@@ -141,17 +144,15 @@ func Sweep(paths host.Paths) (kept string, err error) {
 	if err := (crontab.Cron{Paths: paths}).Put(nil); err != nil {
 		return "", err
 	}
-	if err := sftp.RemoveKeys(paths.Root); err != nil {
-		return "", err
-	}
-	if err := vhost.Forget(paths.Root); err != nil {
-		return "", err
-	}
-	if !paths.Sandboxed() {
-		firewall.DeleteTables(context.Background())
+	if !rejoins {
+		if err := sweepMember(paths); err != nil {
+			return "", err
+		}
+	} else if !paths.Sandboxed() {
+		firewall.DeleteBalancerTables(context.Background())
 	}
 	for _, path := range []string{paths.PathTests, paths.EngineOpen, paths.Work, paths.Panics, paths.Traffic, paths.DiskUsage, filepath.Dir(paths.JobLease),
-		paths.Reserve, paths.Replaced, paths.Execs, paths.Witnessed, paths.Replica, paths.Received, host.StandbyOptions(paths.Root)} {
+		paths.Reserve, paths.Witnessed, paths.Replica, paths.Received, host.StandbyOptions(paths.Root)} {
 		if err := os.RemoveAll(path); err != nil {
 			return "", err
 		}
@@ -164,4 +165,12 @@ func Sweep(paths host.Paths) (kept string, err error) {
 		return paths.Lib + ", which contains files that iwx did not create", nil
 	}
 	return "", err
+}
+
+// sweepMember removes what a server has in any role.
+func sweepMember(paths host.Paths) error {
+	if !paths.Sandboxed() {
+		firewall.DeleteTables(context.Background())
+	}
+	return errors.Join(sftp.RemoveKeys(paths.Root), vhost.Forget(paths.Root), os.RemoveAll(paths.Replaced), os.RemoveAll(paths.Execs))
 }

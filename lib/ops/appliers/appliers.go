@@ -10,14 +10,18 @@ import (
 	"slices"
 	"time"
 
+	"iwx/lib/cluster"
 	"iwx/lib/converge"
+	"iwx/lib/converge/firewall"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	dnsops "iwx/lib/ops/dns"
 	mailops "iwx/lib/ops/mail"
 	"iwx/lib/ops/sites/reload"
 	"iwx/lib/ops/sites/sitehost"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/lists"
 )
 
 // all returns the appliers for the role of this server. A new subject adds a line here.
@@ -68,6 +72,30 @@ func TakeBack(ctx context.Context, s *local.Server, now func() time.Time) error 
 		return err
 	}
 	status, err := Converger(s, now, slog.New(slog.DiscardHandler), nil).Converge(ctx, converge.Document{}.Revision())
+	if err != nil {
+		return err
+	}
+	return desired.Faults(status)
+}
+
+// Lasting returns the applied items of the kinds that a node has too, and that serve nothing of the manager's. They stay
+// in place while a manager becomes a node, so that only the difference between the two profiles is applied.
+func Lasting(ctx context.Context, s *local.Server) ([]converge.Item, error) {
+	saved, err := s.Store.Profile().Load(ctx)
+	if err != nil {
+		return nil, err
+	}
+	kinds := []string{firewall.Kind, cluster.KindWeb, siteitem.KindClientAddress, siteitem.KindLocalhost, siteitem.KindPasswords}
+	return lists.Filter(saved.Begun, func(item converge.Item) bool { return slices.Contains(kinds, item.Kind) }), nil
+}
+
+// Resign is TakeBack for a manager that has been replaced. It removes everything but the items that are Lasting.
+func Resign(ctx context.Context, s *local.Server, now func() time.Time) error {
+	kept, err := Lasting(ctx, s)
+	if err != nil {
+		return err
+	}
+	status, err := Converger(s, now, slog.New(slog.DiscardHandler), nil).Withdraw(ctx, kept)
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,9 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/local"
 	"iwx/lib/ops/appliers"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/state"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/testenv"
@@ -106,5 +108,28 @@ func TestTurns(t *testing.T) {
 		must(t, err)
 	case <-time.After(testenv.Wait()):
 		t.Error("its turn does not come")
+	}
+}
+
+// TestResign: a former manager keeps what a node has too, and the node's new journal takes that over.
+func TestResign(t *testing.T) {
+	s := newNode(t)
+	keepsCopies(t, s)
+	lasting := converge.Item{Kind: siteitem.KindLocalhost, Name: "database"}
+	must(t, s.Store.Profile().Begin(t.Context(), lasting))
+	must(t, os.MkdirAll(s.Localhost, 0o755))
+	must(t, appliers.Resign(t.Context(), s, time.Now))
+	if atomicfile.Exists(s.Backups) || !atomicfile.Exists(s.Localhost) {
+		t.Fatal("it has not removed exactly what belongs to the role")
+	}
+
+	items, err := appliers.Lasting(t.Context(), s)
+	must(t, err)
+	rejoined := newNode(t)
+	rejoined.Paths = s.Paths
+	must(t, appliers.Converger(rejoined, time.Now, slog.New(slog.DiscardHandler), nil).Adopt(t.Context(), items))
+	must(t, appliers.TakeBack(t.Context(), rejoined, time.Now))
+	if atomicfile.Exists(s.Localhost) {
+		t.Error("the node does not remove an item that it no longer needs")
 	}
 }

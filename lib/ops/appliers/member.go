@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"iwx/lib/alert"
+	"iwx/lib/cluster"
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
@@ -38,14 +39,14 @@ func memberAppliers(s *local.Server, now func() time.Time) []desired.Applier {
 	}
 	copier := statebackup.Copier{Shelf: s.Shelf(), Now: now, Fetch: fetchBackup}
 	return []desired.Applier{
-		{Kind: desired.KindManager, Applier: &managerApplier{server: s, now: now}},
+		{Kind: cluster.KindManager, Applier: &managerApplier{server: s, now: now}},
 		{Kind: desired.KindWatch, Applier: desired.Passive[pulse.Watch]{}},
 		{Kind: alert.Kind, Applier: desired.Passive[alert.Spec]{}},
 		{Kind: statebackup.CopyKind, Applier: copier, Limit: copyLimit},
 	}
 }
 
-// managerApplier is the applier of desired.KindManager.
+// managerApplier is the applier of cluster.KindManager.
 type managerApplier struct {
 	server *local.Server
 	now    func() time.Time
@@ -53,7 +54,7 @@ type managerApplier struct {
 
 // spec returns the addresses in an item.
 func (a *managerApplier) spec(item converge.Item) (list []netip.AddrPort, err error) {
-	var spec desired.ManagerSpec
+	var spec cluster.ManagerSpec
 	if err := json.Unmarshal(item.Spec, &spec); err != nil {
 		return nil, err
 	}

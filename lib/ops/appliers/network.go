@@ -1,10 +1,8 @@
 package appliers
 
 import (
-	"context"
 	"net/netip"
 
-	"iwx/lib/converge"
 	"iwx/lib/converge/firewall"
 	"iwx/lib/desired"
 	"iwx/lib/lb/endpoint"
@@ -29,20 +27,7 @@ func networkAppliers(s *local.Server) []desired.Applier {
 		ProbeAddress: host.ProbeAddress, Announce: host.Announce, Command: command.Run,
 	}
 	return append(list,
-		desired.Applier{Kind: firewall.Kind, Applier: firewallApplier{server: s}},
+		desired.Applier{Kind: firewall.Kind, Applier: firewall.Applier{}},
 		desired.Applier{Kind: vip.Kind, Applier: addresses},
 	)
-}
-
-// firewallApplier leaves the rules in place on a manager that was replaced, because its MariaDB keeps running.
-type firewallApplier struct {
-	firewall.Applier
-	server *local.Server
-}
-
-func (a firewallApplier) Remove(ctx context.Context, item converge.Item) error {
-	if successor, err := a.server.Store.Successor(ctx); err != nil || successor != nil && item.Name != firewall.BansItem {
-		return err
-	}
-	return a.Applier.Remove(ctx, item)
 }

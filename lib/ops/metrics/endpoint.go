@@ -21,7 +21,6 @@ import (
 	"iwx/lib/cluster/pki"
 	"iwx/lib/local"
 	"iwx/lib/sys/conf"
-	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/sockets"
@@ -41,7 +40,6 @@ const (
 // endpoint answers GET /metrics, over TLS. Customers can have a shell on this server, and connect: they
 // have neither the token nor a certificate.
 type endpoint struct {
-	at      string
 	tls     *tls.Config
 	token   [sha256.Size]byte // hash of "Bearer TOKEN"; zero for none
 	metrics http.Handler
@@ -55,7 +53,7 @@ func newEndpoint(server *local.Server, registry *prometheus.Registry, log *slog.
 	if settings.Token == "" && settings.ClientCA == "" {
 		return nil, fault.Hint(fault.New(fault.Config, "metrics.listen is set in %s without metrics.token or metrics.client_ca: anyone could read the metrics", server.Paths.Config), "man iwx-metrics")
 	}
-	e := &endpoint{at: settings.Listen, log: log, metrics: promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelError)})}
+	e := &endpoint{log: log, metrics: promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelError)})}
 	e.tls = &tls.Config{
 		MinVersion: tls.VersionTLS12, Time: server.Now,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return keys.Certificate() }, // iwx-queued renews it
@@ -99,20 +97,14 @@ func readToken(path string) (string, error) {
 	return token, err
 }
 
-// run serves until ctx is done.
-func (e *endpoint) run(ctx context.Context) error {
-	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", e.at)
-	if err != nil {
-		return fault.Hint(fmt.Errorf("metrics.listen: %w", err), "find the process that uses the port: ss -ltnp")
-	}
+// serve answers at a listener until ctx is done.
+func (e *endpoint) serve(ctx context.Context, listener net.Listener) error {
 	server := &http.Server{
-		Handler: panics.Handler(e.log, e), TLSConfig: e.tls, ErrorLog: slog.NewLogLogger(e.log.Handler(), slog.LevelDebug), // strangers cause most errors
+		Handler: panics.Handler(e.log, e), TLSConfig: e.tls.Clone(), ErrorLog: slog.NewLogLogger(e.log.Handler(), slog.LevelDebug), // strangers cause most errors
 		ReadTimeout: readWait, WriteTimeout: writeWait, IdleTimeout: idleWait, MaxHeaderBytes: maxHeader,
 	}
-	e.log.Info("answering Prometheus", "address", l.Addr())
-	daemon.Ready()
-	limited := &sockets.Limited{Listener: l, PerAddress: maxAddress, Total: maxConns}
-	return sockets.ServeHTTP(ctx, server, func() error { return server.ServeTLS(limited, "", "") })
+	e.log.Info("answering Prometheus", "address", listener.Addr())
+	return sockets.ServeHTTP(ctx, server, func() error { return server.ServeTLS(listener, "", "") })
 }
 
 // ServeHTTP serves /metrics to a client with the bearer token or a verified certificate. It compares hashes
@@ -133,7 +125,7 @@ func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // scrapeText returns the settings of Prometheus for these metrics. ca is the path of the cluster's authority.
-func scrapeText(ca, cluster string, settings conf.Metrics) string {
+func scrapeText(target, ca, cluster string, settings conf.Metrics) string {
 	login := "    authorization: {credentials_file: /etc/prometheus/iwx.token} # a copy of " + settings.Token + "\n"
 	files := ""
 	if settings.Token == "" {
@@ -146,5 +138,5 @@ func scrapeText(ca, cluster string, settings conf.Metrics) string {
 %s    tls_config:
       ca_file: /etc/prometheus/iwx-ca.crt # a copy of %s
       server_name: %s
-%s`, settings.Listen, login, ca, pki.ManagerName(cluster), files)
+%s`, target, login, ca, pki.ManagerName(cluster), files)
 }

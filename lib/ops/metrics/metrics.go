@@ -38,9 +38,21 @@ func Once(ctx context.Context, server *local.Server) (string, error) {
 	return string(text), err
 }
 
-// Serve serves the metrics over HTTPS, writes them to a file, or both, until the context ends or the manager is
-// replaced.
-func Serve(c context.Context, server *local.Server, log *slog.Logger) error {
+// Serve serves the metrics over HTTPS, writes them to a file, or both, until the context ends. When the manager is
+// replaced, it continues with Relay if that is needed, and fails otherwise.
+func Serve(ctx context.Context, server *local.Server, log *slog.Logger) error {
+	err := checkNotReplaced(ctx, server)
+	if err == nil {
+		err = export(ctx, server, log)
+	}
+	if fault.CodeOf(err) == fault.Unhealthy && server.RelaysMetrics() {
+		return Relay(ctx, server, log)
+	}
+	return err
+}
+
+// export is Serve on a server that is still the manager.
+func export(c context.Context, server *local.Server, log *slog.Logger) error {
 	registry := newRegistry(c, server)
 	settings := server.Config.Metrics
 	members := []daemon.Member{{Name: "state", Run: func(ctx context.Context) error { return server.KeepState(ctx, log, server.Now, local.NoRescue) }}}
@@ -56,7 +68,15 @@ func Serve(c context.Context, server *local.Server, log *slog.Logger) error {
 		if err != nil {
 			return fault.WithCode(err, fault.Config)
 		}
-		members = append(members, daemon.Member{Name: "endpoint", Run: api.run})
+		for _, at := range managerAddresses(server) {
+			listener, err := listen(c, at)
+			if err != nil {
+				return err
+			}
+			defer listener.Close()
+			serve := func(ctx context.Context) error { return api.serve(ctx, listener) }
+			members = append(members, daemon.Member{Name: "endpoint " + at.String(), Run: serve})
+		}
 	}
 	if settings.Textfile == "" && settings.Listen == "" {
 		return fault.Hint(fault.New(fault.Config, "neither metrics.listen nor metrics.textfile is set in %s", server.Paths.Config), "man iwx-metrics")
@@ -71,9 +91,7 @@ func Serve(c context.Context, server *local.Server, log *slog.Logger) error {
 			}
 		}
 	}})
-	if settings.Listen == "" { // otherwise the endpoint reports it, once it listens
-		daemon.Ready()
-	}
+	daemon.Ready()
 	return daemon.Run(c, log, members...)
 }
 
@@ -158,5 +176,9 @@ func ScrapeConfig(server *local.Server) (string, error) {
 	if settings.Listen == "" {
 		return "", fault.Hint(fault.New(fault.Failed, "metrics.listen is not set in %s", server.Paths.Config), "man iwx-metrics")
 	}
-	return scrapeText(pki.Store{Dir: server.PKI}.RootFile(), server.Identity.ClusterID, settings), nil
+	target := settings.Listen
+	if configured, lasting := server.MetricsAddresses(); lasting != configured {
+		target = lasting.String()
+	}
+	return scrapeText(target, pki.Store{Dir: server.PKI}.RootFile(), server.Identity.ClusterID, settings), nil
 }

@@ -136,7 +136,7 @@ func (here *Host) edit(f *conf.File, changes []Change) error {
 
 // restartMetrics runs iwx-metrics with the current settings, or stops it if they give it nothing to do.
 func (here *Host) restartMetrics() error {
-	const unit = "iwx-metrics.service"
+	const unit = local.MetricsUnit
 	if m := here.Config.Metrics; m.Listen == "" && m.Textfile == "" {
 		return systemd.DisableNow(here.Ctx, unit)
 	}

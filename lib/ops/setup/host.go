@@ -39,6 +39,8 @@ type Host struct {
 	*local.Server
 	Ctx context.Context
 
+	Rejoins bool // This is a former manager that stays in the cluster, so Reset undoes only what the role had.
+
 	Facts   host.Facts
 	Begun   bool // there is a state file
 	Keys    pki.Store
@@ -210,7 +212,7 @@ func (here *Host) LockDaemon() (release io.Closer, err error) {
 
 // Teardown returns what undoes the setup of this server.
 func (here *Host) Teardown() *teardown.Setup {
-	return &teardown.Setup{Paths: here.Paths, Store: here.Store}
+	return &teardown.Setup{Paths: here.Paths, Store: here.Store, Rejoins: here.Rejoins}
 }
 
 // UndoAll undoes everything that was noted, and removes the state; see teardown.Setup.

@@ -113,7 +113,7 @@ func (here *Host) addClients(h *preflight.Host) {
 const mailPasswordUnit = "iwx-mail-password.service"
 
 // AllOptionalUnits returns the units that an administrator may enable on the manager.
-func AllOptionalUnits() []string { return []string{"iwx-metrics.service", mailPasswordUnit} }
+func AllOptionalUnits() []string { return []string{local.MetricsUnit, mailPasswordUnit} }
 
 // OptionalUnits returns those that are enabled.
 func (here *Host) OptionalUnits() []string {

@@ -4,15 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
 	"iwx/lib/database"
+	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/local/teardown"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/appliers"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
@@ -105,12 +108,20 @@ func (here *Host) reset(notify bool) error {
 		return err
 	}
 	defer release.Close()
+	if !here.Sandboxed() { // A daemon that was killed during a switchover leaves clients on hold.
+		vip.Release(here.Ctx, command.Run)
+	}
 	if err := here.listStrandedFiles(); err != nil {
 		return err
 	}
 	if here.Identity != nil && here.IsManager() && here.HasSystemd() { // iwx-lb start enables it, and on a node it would fail for ever
 		if err := systemd.Do(here.Ctx, "disable --no-reload", local.BalanceUnit); err != nil {
 			return err
+		}
+		if here.Rejoins && slices.Contains(here.OptionalUnits(), local.MetricsUnit) {
+			if err := systemd.DisableNow(here.Ctx, local.MetricsUnit); err != nil {
+				return err
+			}
 		}
 	}
 	if here.Identity != nil && here.IsManager() && here.CheckFence(here.Ctx) == nil {
@@ -122,7 +133,11 @@ func (here *Host) reset(notify bool) error {
 		if held, err = mailserver.Hold(here.Ctx, here.Root); err != nil {
 			return err
 		}
-		if err := appliers.TakeBack(here.Ctx, here.Server, here.Now); err != nil {
+		takeBack := appliers.TakeBack
+		if here.Rejoins {
+			takeBack = appliers.Resign
+		}
+		if err := takeBack(here.Ctx, here.Server, here.Now); err != nil {
 			return fault.Hint(err, "nothing else has been undone yet; fix the cause and run it again: iwx-cluster-setup reset")
 		}
 	}

@@ -244,7 +244,9 @@ func (c *control) checkServers(witness *cluster.Node) error {
 	add("", c.checkMirror())
 	if m := c.standby.Status.Mirror; m != nil {
 		for _, lack := range m.Lacks {
-			add(c.standby.Name, failover.Problem{Reason: lack.Name + ": " + lack.Detail, Hint: lack.Hint}.Err())
+			if !lack.Tolerable {
+				add(c.standby.Name, failover.Problem{Reason: lack.Name + ": " + lack.Detail, Hint: lack.Hint}.Err())
+			}
 		}
 	}
 	return fault.Hint(fault.WithCode(errors.Join(reasons...), fault.Failed), "%s", hints)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -17,7 +16,6 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/local"
-	"iwx/lib/ops/setup"
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
@@ -53,7 +51,7 @@ func (p *promotion) ownLog(after queue.Position) (*ownLog, error) {
 	for _, item := range profile.Begun {
 		switch item.Kind {
 		case standby.Kind, statebackup.CopyKind: // the manager would remove the key and the backups
-		case desired.KindManager, desired.KindWatch, alert.Kind, failover.Kind: // only nodes know them, and they leave nothing
+		case cluster.KindManager, desired.KindWatch, alert.Kind, failover.Kind: // only nodes know them, and they leave nothing
 		default:
 			own.items = append(own.items, item)
 		}
@@ -123,11 +121,8 @@ func (p *promotion) recoverOwn(node string) error {
 		if u.config, err = conf.Parse("the manager's iwx.toml", []byte(recovery.Settings)); err != nil {
 			return err
 		}
-		if err := atomicfile.Write(u.Path(setup.BackupConfig), []byte(recovery.Settings), 0o600); err != nil {
+		if err := u.setSettings([]byte(recovery.Settings)); err != nil {
 			return err
-		}
-		if !slices.ContainsFunc(u.Manifest.Files, func(f statebackup.Entry) bool { return f.Name == setup.BackupConfig }) {
-			u.Manifest.Files = append(u.Manifest.Files, statebackup.Entry{Name: setup.BackupConfig})
 		}
 	}
 	if _, err := u.store.Recover(p.Ctx, at, by, forReal, unseal); err != nil {
@@ -173,7 +168,7 @@ func (p *promotion) merge() error {
 	recovery, err := p.Store.Recover(p.Ctx, at, by, dryRun, unseal)
 	if err == nil && recovery != nil {
 		// Put the settings back first: a later run finds nothing to recover.
-		if err := local.PutSettingsBack(p, p.Paths.Config, recovery.Settings); err != nil {
+		if err := local.RecoverSettings(p, p.Paths.Config, recovery.Settings); err != nil {
 			return err
 		}
 		recovery, err = p.Store.Recover(p.Ctx, at, by, forReal, unseal)

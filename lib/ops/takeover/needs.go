@@ -59,6 +59,8 @@ type Uses struct {
 	Peers   []netip.Addr     `json:"peers"`           // all servers but the standby
 
 	MariaDB database.Behaviour `json:"mariadb,omitempty"` // if the sites use the manager's
+
+	Stationary
 }
 
 // AskUses asks the manager what it works with. The result is nil if its version cannot tell.
@@ -305,6 +307,9 @@ func FindUses(ctx context.Context, s *local.Server, c *desired.Cluster) (u Uses,
 	if used, _ := database.OnManager(ctx, s); used {
 		u.MariaDB = readBehaviour(ctx, s)
 	}
+	if u.Stationary, err = findStationary(ctx, s, c); err != nil {
+		return u, err
+	}
 	u.Units, u.Ports, u.Peers = (&setup.Host{Server: s}).OptionalUnits(), c.PortsInUse(), []netip.Addr{s.Identity.Address}
 	slices.Sort(u.Ports) // The standby repeats its checks whenever the answer differs.
 	for i := range c.Members {
@@ -359,9 +364,8 @@ func readBehaviour(ctx context.Context, s *local.Server) database.Behaviour {
 	return b
 }
 
-// CompareMariaDB returns a lack if the MariaDB of the standby s behaves differently from the manager's. Unlike
-// FindLacks, it is cheap enough for every run of the mirror.
-func CompareMariaDB(ctx context.Context, s *local.Server, u *Uses) []cluster.Lack {
+// compareMariaDB returns a lack if the MariaDB of the standby s behaves differently from the manager's.
+func compareMariaDB(ctx context.Context, s *local.Server, u *Uses) []cluster.Lack {
 	if len(u.MariaDB) == 0 {
 		return nil
 	}

@@ -450,7 +450,7 @@ func (p *promotion) prepare() error {
 // install makes this server the manager.
 func (p *promotion) install() error {
 	node := p.Identity.NodeID
-	if err := p.dropOwnSettings(); err != nil {
+	if err := p.keepOwnSettings(); err != nil {
 		return err
 	}
 	if !p.known.Automatic { // an administrator has taken over from an attempt that failed
@@ -470,20 +470,6 @@ func (p *promotion) install() error {
 		p.reportLosses()
 	}
 	return nil
-}
-
-// dropOwnSettings renames an edited iwx.toml of this node if the manager had none: it could name other shares
-// than the cluster has.
-func (p *promotion) dropOwnSettings() error {
-	if !p.backup.hasOwnSettings(p.Host) {
-		return nil
-	}
-	path := p.Paths.Config
-	if err := os.Rename(path, path+".old"); err != nil {
-		return err
-	}
-	p.Notef("the manager had no iwx.toml, so the defaults apply; this server's file is now %s.old", path)
-	return atomicfile.SyncDir(filepath.Dir(path))
 }
 
 // inBackground runs do beside the next actions. Its context ends with p.Ctx but reports no progress, which only

@@ -51,7 +51,7 @@ func (p *promotion) checkLacks() error {
 		return fault.Hint(fault.New(fault.Failed, "switchover cancelled, because this server is not ready: %s: %s", lacks[i].Name, lacks[i].Detail),
 			"%s\nto accept that: iwx-standby promote --force", lacks[i].Hint)
 	}
-	p.warnOfLacks(append(lacks, CompareMariaDB(p.Ctx, p.Server, uses)...))
+	p.warnOfLacks(append(lacks, FindDifferences(p.Ctx, p.Server, uses)...))
 	return err
 }
 

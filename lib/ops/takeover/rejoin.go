@@ -45,6 +45,7 @@ type rejoinPlan struct {
 	Name       string     `json:"name"`
 	Address    netip.Addr `json:"address,omitzero"` // with --root
 	Token      string     `json:"token"`
+	Carried    carried    `json:"carried"`
 	Shares     []string   `json:"shares"`          // and the mailboxes
 	InPlace    []string   `json:"in_place"`        // those that are mounted from the mirror, since this server was promoted
 	Disks      []string   `json:"disks,omitempty"` // those that are file systems of their own
@@ -69,6 +70,7 @@ func Rejoin(here *setup.Host, o RejoinOptions) error {
 	if err := prereq.CheckNames(o.Ignore); err != nil {
 		return err
 	}
+	here.Rejoins = true
 	r := &rejoining{Host: here, RejoinOptions: o}
 	file := standby.RejoinFile(mirrorDir(here.Server))
 	text, err := os.ReadFile(file)
@@ -110,7 +112,7 @@ func Rejoin(here *setup.Host, o RejoinOptions) error {
 	if err := errors.Join(atomicfile.MkdirAll(filepath.Dir(file), 0o700), atomicfile.WriteJSON(file, r.plan)); err != nil {
 		return err
 	}
-	for _, step := range []func() error{r.resign, r.keepReserve, r.join, r.offerDatabases, r.merge} {
+	for _, step := range []func() error{r.resign, r.keepReserve, r.join, r.adoptItems, r.settleUnits, r.offerDatabases, r.merge} {
 		if err := step(); err != nil {
 			return fault.Hint(err, "%s\nnothing has been lost; to continue: iwx-standby rejoin", fault.HintOf(err))
 		}
@@ -179,6 +181,9 @@ func (r *rejoining) makePlan() error {
 		} else if err := r.checkNotHidden(share); err != nil {
 			return err
 		}
+	}
+	if r.plan.Carried, err = r.readCarried(); err != nil {
+		return err
 	}
 	r.plan.Databases, err = database.OnManager(r.Ctx, r.Server)
 	return err

@@ -246,6 +246,9 @@ func (p *promotion) enableUnits() {
 	if len(units) == 0 || !p.HasSystemd() {
 		return
 	}
+	if slices.Contains(units, local.MetricsUnit) { // Until now, it may have passed Prometheus on to the old manager.
+		_ = systemd.Do(p.Ctx, "stop", local.MetricsUnit)
+	}
 	if _, err := p.TakeSteps([]setup.Step{p.UnitStep(units...)}); err != nil {
 		p.Warnf("%s", fault.Message(err))
 	}

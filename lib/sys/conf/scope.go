@@ -40,6 +40,7 @@ func Inherit(path string, manager, own []byte) ([]byte, error) {
 		return nil, err
 	}
 	ownValues, managerValues := Values(ownConfig), Values(managerConfig)
+	unedited := string(result.Text())
 	for _, key := range Keys() {
 		ownValue, managerValue := ownValues[key.Name], managerValues[key.Name]
 		switch {
@@ -53,6 +54,9 @@ func Inherit(path string, manager, own []byte) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+	}
+	if string(result.Text()) == unedited {
+		return manager, nil
 	}
 	return result.Text(), nil
 }

@@ -38,6 +38,10 @@ func (g *grammar) Run(c *cli.Context) error {
 	if err != nil {
 		return daemon.StartError(err)
 	}
+	log := daemon.NewLogger(c.Tool, c.LogStream(), slog.LevelInfo, c.Getenv)
+	if !g.Once && !g.ScrapeConfig && !server.IsManager() && server.RelaysMetrics() {
+		return metrics.Relay(c, server, log)
+	}
 	if err := server.CheckManager("only the manager exports metrics"); err != nil {
 		return fault.WithCode(err, fault.Config) // a restart does not help
 	}
@@ -48,7 +52,7 @@ func (g *grammar) Run(c *cli.Context) error {
 	case g.ScrapeConfig:
 		text, err = metrics.ScrapeConfig(server)
 	default:
-		return metrics.Serve(c, server, daemon.NewLogger(c.Tool, c.LogStream(), slog.LevelInfo, c.Getenv))
+		return metrics.Serve(c, server, log)
 	}
 	if err != nil {
 		return err

@@ -101,7 +101,7 @@ func (v *alertTestVerb) Run(c *cli.Context, server *local.Server) error {
 // noWays returns the error for a server that sends no messages.
 func noWays(server *local.Server) error {
 	if !server.IsManager() {
-		return fault.Hint(fault.New(fault.Failed, "this node does not send alerts; its manager does"), "run this on the manager at %s: iwx-node alert test", server.Identity.Manager.Addr())
+		return fault.Hint(fault.New(fault.Failed, "this node does not send alerts; its manager does"), "run this on the manager at %s: iwx-node alert test", server.ManagerPlace())
 	}
 	return fault.Hint(fault.New(fault.Failed, "no alert recipients: neither alert.mail nor alert.command is set"),
 		"set one in %s (see iwx.toml(5)), then run: iwx-node alert test", server.Paths.Config)

@@ -39,7 +39,7 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 	}
 	if !server.IsManager() && v.Human() {
-		c.Notef("this server is a node; to list all nodes, run this on the manager at %s", server.Identity.Manager.Addr())
+		c.Notef("this server is a node; to list all nodes, run this on the manager at %s", server.ManagerPlace())
 	}
 	return recordTable(v.All).Write(c, v.Output, rows)
 }

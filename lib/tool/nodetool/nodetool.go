@@ -80,7 +80,7 @@ func (*grammar) ProvideBalancing(c *cli.Context) (*client.Balancing, error) {
 func onlyItself(server *local.Server, name string) error {
 	id := server.Identity
 	return fault.Hint(fault.New(fault.Failed, "this server is node %s and has no information about %q", id.Name, name),
-		"run this on the manager, at %s: iwx-node show %s", id.Manager.Addr(), name)
+		"run this on the manager, at %s: iwx-node show %s", server.ManagerPlace(), name)
 }
 
 // complete returns the members, or the tokens that can still be used.

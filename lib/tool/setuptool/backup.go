@@ -25,7 +25,7 @@ func (v *backupVerb) Run(c *cli.Context) error {
 	}
 	if !here.IsManager() {
 		return fault.Hint(fault.New(fault.Failed, "this server is %s; only the manager can be backed up", here.Description()),
-			"run this on the manager, at %s", here.Identity.Manager.Addr())
+			"run this on the manager, at %s", here.ManagerPlace())
 	}
 	if v.File == "" {
 		return here.BackUpDaily()

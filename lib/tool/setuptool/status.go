@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/failover"
 	"iwx/lib/condition"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
@@ -30,6 +31,8 @@ type statusPage struct {
 	role string                // "manager", "node", "none" or "unfinished"
 	all  []condition.Condition // of this server, and those of its nodes that need attention
 
+	managerName, managerPlace string // on a node; the name is "" if unknown
+
 	overview func() *status.Overview // nil unless this is the manager
 }
 
@@ -48,6 +51,7 @@ func (v *statusVerb) Run(c *cli.Context) error {
 		r.Own = []condition.Condition{{Kind: condition.KindSetup, State: r.role, Severity: condition.Failed, Detail: fault.Message(missing), Hint: fault.HintOf(missing)}}
 	} else {
 		r.id, r.role = *here.Identity, string(here.Identity.Role)
+		r.managerName, r.managerPlace = here.ManagerName(), here.ManagerPlace()
 		if r.Status, err = status.Inspect(c, here.Server); err != nil {
 			return err
 		}
@@ -88,6 +92,10 @@ func (r *statusPage) summary(now time.Time) []human.Mark {
 	default:
 		verdict += ": needs attention"
 	}
+	if r.id.Role == cluster.RoleNode {
+		const scope = "  note: this covers only this server; for the cluster, run it on the manager, at "
+		lines = append(lines, human.Mark{Text: scope + r.managerPlace})
+	}
 	for _, c := range slices.Concat(r.Own, nodestatus.All(r.Nodes)) {
 		if c.Advice {
 			lines = append(lines, human.Mark{Text: "  note: " + c.Describe(now)})
@@ -99,8 +107,16 @@ func (r *statusPage) summary(now time.Time) []human.Mark {
 	return append([]human.Mark{{Text: verdict}}, lines...)
 }
 
-// reportTable returns the columns of the status page. Output for people leaves out the column conditions,
-// unless it is asked for: the summary has them.
+// isManager reports whether this server acts as the manager now. One that has been replaced has that role until it rejoins.
+func (r *statusPage) isManager() bool {
+	inactive := []string{"replaced", "handing over", "address missing", string(failover.Waiting)}
+	return r.id.Role == cluster.RoleManager && !slices.ContainsFunc(r.Own, func(c condition.Condition) bool {
+		return c.Kind == condition.KindManager && slices.Contains(inactive, c.State)
+	})
+}
+
+// reportTable returns the columns of the status page. Output for people leaves out the conditions and who the
+// manager is, unless they are asked for: the summary has them.
 func reportTable(o cli.Output, now time.Time) cli.Table[*statusPage] {
 	number := func(r *statusPage, n uint64) any {
 		if r.id.Role == "" {
@@ -166,9 +182,18 @@ func reportTable(o cli.Output, now time.Time) cli.Table[*statusPage] {
 		part("backups", func(o *status.Overview) human.Mark { return o.Backups }),
 		part("standby", func(o *status.Overview) human.Mark { return o.Standby }),
 		part("alerts", func(o *status.Overview) human.Mark { return o.Alerts }),
+		{Name: "manager_name", Value: func(r *statusPage) any {
+			if r.isManager() {
+				return r.id.Name
+			}
+			return r.managerName
+		}},
+		{Name: "is_manager", Value: func(r *statusPage) any { return r.isManager() }},
 	}}
 	if o.Human() && o.Columns == nil {
-		table.Columns = slices.DeleteFunc(table.Columns, func(c cli.Column[*statusPage]) bool { return c.Name == "conditions" })
+		table.Columns = slices.DeleteFunc(table.Columns, func(c cli.Column[*statusPage]) bool {
+			return c.Name == "conditions" || c.Name == "manager_name" || c.Name == "is_manager"
+		})
 	}
 	return table
 }

@@ -86,7 +86,7 @@ func (v *checkVerb) askNode(c *cli.Context, server *local.Server) (domain string
 	identity := server.Identity
 	if other := slices.IndexFunc(v.Node, func(name string) bool { return name != identity.Name }); other >= 0 {
 		return "", nil, fault.Hint(fault.New(fault.Usage, "this server is node %s of cluster %s and has no information about %q", identity.Name, identity.ClusterName, v.Node[other]),
-			"run this on the manager, at %s", identity.Manager.Addr())
+			"run this on the manager, at %s", server.ManagerPlace())
 	}
 	inspector := &drift.Inspector{Server: server, Now: c.Now, Wait: v.Within}
 	return domain, []sitecheck.Answer{{Server: identity.Name, Report: inspector.Inspect(c)}}, nil

@@ -47,7 +47,7 @@ func LoadFleet(ctx context.Context, server *local.Server, selection cluster.Sele
 	nodes, err = selectMembers(nodes, selection)
 	if err != nil && !server.IsManager() {
 		return nil, fault.Hint(fault.New(fault.Failed, "this server is node %s and has no information about other nodes", server.Identity.Name),
-			"run this on the manager, at %s", server.Identity.Manager.Addr())
+			"run this on the manager, at %s", server.ManagerPlace())
 	}
 	fleet.Nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool { return n.Membership == cluster.Managing })
 	return fleet, err

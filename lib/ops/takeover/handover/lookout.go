@@ -46,6 +46,7 @@ func (l *Lookout) Run(ctx context.Context) error {
 	for wait.Sleep(ctx, replacedCheck) == nil {
 		_ = daemon.Try(ctx, l.Log, "cannot check whether there is another manager", l.checkReplaced)
 		_ = daemon.Try(ctx, l.Log, "cannot check whether a switchover has failed", l.Role.retryUndo)
+		l.Role.endHold(ctx)
 	}
 	return nil
 }
@@ -128,26 +129,41 @@ func (l *Lookout) noPredecessorLeft(ctx context.Context) (bool, error) {
 }
 
 // GiveUp stops the services that outlive the daemon, after another manager has replaced this one: writes to
-// MariaDB, everything in the profile (exports, virtual IPs, zones), and the backup timer. It returns the
+// MariaDB, the manager's part of the profile (exports, virtual IPs, zones, mail), and the backup timer. It returns the
 // error with which the daemon ends; systemd starts it again only if the profile is not taken back.
 func (r *Role) GiveUp(ctx context.Context, successor *cluster.Successor) error {
+	defer r.releaseClients(ctx)
 	if used, _ := database.OnManager(ctx, r.Server.Latest()); used {
 		_ = daemon.Try(ctx, r.Log, "MariaDB would restart writable", func(context.Context) error { return database.ReplicaOf(r.Server).Hold() })
 	}
 	r.stopWrites(ctx)
 	setup.HoldMail(ctx, r.Server.Root, r.Log)
-	if err := appliers.TakeBack(ctx, r.Server, r.Server.Now); err != nil {
+	if err := appliers.Resign(ctx, r.Server, r.Server.Now); err != nil {
 		return fault.WithCode(fmt.Errorf("%s; some of its services are still running: %w", successor, err), fault.Failed)
 	}
 	// A switchover has stopped Postfix, maybe under an earlier daemon.
 	_ = daemon.Try(ctx, r.Log, "cannot start Postfix, which this server's own mail needs", func(ctx context.Context) error { return r.controlMail(ctx, mailserver.Start) })
 	if !r.Server.Sandboxed() {
-		vip.Release(ctx, command.Run)
-		// Drop, and do not refuse, connections that still arrive here: TCP repeats them to the new manager.
-		_ = r.delayClients(ctx, vip.Hold, shortDelay)
 		if err := systemd.DisableNow(ctx, setup.BackupTimer); err != nil {
 			r.Log.Warn("cannot disable this server's backup timer", "error", err)
 		}
 	}
 	return successor.Err(fault.Unhealthy)
+}
+
+// releaseClients ends the delay of clients, however giving up the role has gone. As a node, this server gets visitors
+// at the same virtual IPs.
+func (r *Role) releaseClients(ctx context.Context) {
+	if r.Server.Sandboxed() {
+		return
+	}
+	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopLimit)
+	defer cancel()
+	vip.Release(cleanup, command.Run)
+
+	// For a moment, drop connections that still arrive here instead of refusing them. TCP repeats them to the new manager.
+	if r.delayClients(ctx, vip.Hold, shortDelay) == nil {
+		_ = wait.Sleep(ctx, shortDelay)
+	}
+	vip.Release(cleanup, command.Run)
 }

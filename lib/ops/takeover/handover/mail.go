@@ -61,7 +61,21 @@ func (r *Role) stopMail(ctx context.Context) error {
 		r.awaitIdle(ctx, lastMessages, func(port uint16) bool { return slices.Contains(delivery, port) })
 	}
 	_ = r.delayClients(ctx, vip.DelayClients, switchLimit)
-	return r.controlMail(ctx, mailserver.Stop)
+	if err := r.controlMail(ctx, mailserver.Stop); err != nil {
+		return err
+	}
+	if err := mailserver.SaveTraining(r.Server.Root); err != nil {
+		r.Log.Warn("the standby gets the spam filter's training without the latest changes", "error", err)
+	}
+	return nil
+}
+
+// SaveTraining keeps the spam filter's training ready for the standby. During a switchover, stopMail does that.
+func (r *Role) SaveTraining(context.Context) error {
+	if r.CheckServing() != nil {
+		return nil
+	}
+	return mailserver.SaveTraining(r.Server.Root)
 }
 
 // dropDelivered removes the messages from the queue that Dovecot had stored, but not confirmed, when stopMail ended it.

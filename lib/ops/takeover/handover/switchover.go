@@ -52,6 +52,7 @@ type Role struct {
 	switching      atomic.Bool
 	ended          atomic.Pointer[cluster.Successor]
 	handing        sync.Mutex                   // held while a switchover or its rehearsal uses switchBackup
+	holdEnds       atomic.Pointer[time.Time]    // when the delay of clients after Undo is over; nil without one
 	beforeMailCopy atomic.Pointer[func() error] // stops mail, once; nil outside a switchover
 }
 
@@ -424,5 +425,18 @@ func (r *Role) Undo() {
 	_ = r.delayClients(ctx, vip.Hold, shortDelay)
 	if !r.Server.Sandboxed() {
 		_ = vip.DelayFiles(ctx, command.Run, shortDelay, r.Rules.CurrentIdentity().Address)
+		r.holdEnds.Store(new(r.Server.Now().Add(shortDelay)))
+	}
+}
+
+// endHold removes the rules that Undo has left, once their time is over and unless another switchover needs them.
+func (r *Role) endHold(ctx context.Context) {
+	ends := r.holdEnds.Load()
+	if ends == nil || r.Server.Now().Before(*ends) || !r.handing.TryLock() {
+		return
+	}
+	defer r.handing.Unlock()
+	if r.CheckServing() == nil && r.holdEnds.CompareAndSwap(ends, nil) {
+		vip.Release(ctx, command.Run)
 	}
 }

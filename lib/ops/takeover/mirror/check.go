@@ -120,7 +120,7 @@ func (c *Copier) surveyStandby(ctx context.Context, spec *standby.Spec, recipien
 	if uses == nil {
 		return err
 	}
-	differences := takeover.CompareMariaDB(ctx, c.Server, uses)
+	differences := takeover.FindDifferences(ctx, c.Server, uses)
 	uses.MariaDB = nil // It changes with the load, which is no reason for the other checks.
 	if last := &c.survey; last.lacks != nil && thorough || last.uses != fmt.Sprint(uses) || c.Server.Now().Sub(last.at) > surveyEvery {
 		lacks, err := takeover.FindLacks(ctx, c.Server, uses)
