@@ -5,7 +5,7 @@ package condition
 // A server and its place in the cluster.
 const (
 	KindSetup       = "setup"       // the server is not set up, or only in part
-	KindSettings    = "settings"    // iwx.toml is invalid
+	KindSettings    = "settings"    // iwx.toml is invalid, or not in effect
 	KindDaemon      = "daemon"      // whether iwx-queued runs and responds
 	KindPanics      = "panics"      // a daemon has recovered from a bug
 	KindDisk        = "disk"        // a file system is running out of space or inodes

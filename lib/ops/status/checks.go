@@ -50,6 +50,7 @@ func (r *inspection) managerChecks() []check {
 		infallible(r.reportBaseline),
 		r.ask(sitehost.CronConditions),
 		r.reportNetwork,
+		infallible(r.reportMetrics),
 		r.reportFailover,
 		r.ask(nodestatus.OfManager),
 		r.ask(catchup.Conditions),
