@@ -1,6 +1,7 @@
 package local
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -69,10 +70,14 @@ func InheritSettings(c interface{ Warnf(string, ...any) }, path, text string) st
 	return string(result)
 }
 
-// RecoverSettings is PutSettingsBack on a promoted standby, which keeps its own settings.
-func RecoverSettings(c UI, path, text string) error {
-	if text == "" {
-		return nil
+// RecoverSettings is PutSettingsBack for this manager. If it is a promoted standby, it keeps its own settings.
+func (s *Server) RecoverSettings(ctx context.Context, text string) error {
+	takeover, err := s.Store.Takeover(ctx)
+	if err != nil {
+		return err
 	}
-	return PutSettingsBack(c, path, InheritSettings(c, path, text))
+	if text != "" && takeover != nil && takeover.Node != "" {
+		text = InheritSettings(s, s.Paths.Config, text)
+	}
+	return PutSettingsBack(s, s.Paths.Config, text)
 }

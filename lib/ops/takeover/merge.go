@@ -15,7 +15,6 @@ import (
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
-	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
@@ -168,7 +167,7 @@ func (p *promotion) merge() error {
 	recovery, err := p.Store.Recover(p.Ctx, at, by, dryRun, unseal)
 	if err == nil && recovery != nil {
 		// Put the settings back first: a later run finds nothing to recover.
-		if err := local.RecoverSettings(p, p.Paths.Config, recovery.Settings); err != nil {
+		if err := p.RecoverSettings(p.Ctx, recovery.Settings); err != nil {
 			return err
 		}
 		recovery, err = p.Store.Recover(p.Ctx, at, by, forReal, unseal)

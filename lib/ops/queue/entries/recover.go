@@ -94,7 +94,7 @@ func Recover(ctx context.Context, server *local.Server, o RecoverOptions) error 
 	}
 
 	// Put the settings back first: from then on, iwx-queued may record them again.
-	if err := local.PutSettingsBack(server, server.Paths.Config, plan.Settings); err != nil {
+	if err := server.RecoverSettings(ctx, plan.Settings); err != nil {
 		return err
 	}
 	done, err := server.Store.Recover(ctx, at, who, forReal, unseal)
