@@ -3,6 +3,7 @@ package entries
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -36,7 +37,8 @@ func (v *Voiding) ExtendToBaseline(ctx context.Context, server *local.Server) er
 	members, err := server.Store.Positions(ctx)
 	takes := func(n cluster.Node) bool {
 		void := await.VoidOf(voids, n.ID)
-		return !v.Targets.Include(n.ID, n.Start, v.Seq) && (void == nil || void.Disposition != queue.Skipped)
+		// The skip is newer than every member, including those that joined after the push.
+		return !v.Targets.Include(n.ID, n.Start, math.MaxUint64) && (void == nil || void.Disposition != queue.Skipped)
 	}
 	if !slices.ContainsFunc(members, takes) && slices.ContainsFunc(members, func(n cluster.Node) bool { return n.Start <= v.Seq }) {
 		v.Targets = queue.Targets{Scope: queue.ScopeBaseline}
