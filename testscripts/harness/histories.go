@@ -48,6 +48,10 @@ func (f *fleet) SwitchOver(root string) { f.changeManager(switchOver, root) }
 
 func (f *fleet) FailOver(root string) { f.changeManager(failOver, root) }
 
+func (f *fleet) DropStandby(root string) {
+	run(f.ts, "iwx-node", "--root", managerRoot(f.ts), "edit", nameOf(f.ts, root), "--no-standby")
+}
+
 // changeManager gives the new standby its backup at once, so that a later failover has to recover the steps in between
 // from the nodes' logs.
 func (f *fleet) changeManager(command func(*testscript.TestScript, bool, []string), root string) {

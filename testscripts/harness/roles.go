@@ -3,8 +3,10 @@ package harness
 import (
 	"cmp"
 	"context"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -74,6 +76,13 @@ func failOver(ts *testscript.TestScript, neg bool, args []string) {
 	end(ts, false, []string{successor})
 	start(ts, true, []string{former})
 	start(ts, false, []string{successor})
+	for _, root := range slices.Sorted(maps.Keys(running(ts))) {
+		// A node that has met the replaced manager would wait for half a minute before it connects again.
+		if root != former && root != successor && listens(root) {
+			end(ts, false, []string{root})
+			start(ts, false, []string{root})
+		}
+	}
 	rejoin(ts, former)
 }
 
@@ -134,11 +143,15 @@ func awaitExit(ts *testscript.TestScript, root string) {
 	until(ts, "iwx-queued below "+root+" ends", func() bool { return daemon.Process.Signal(syscall.Signal(0)) != nil })
 }
 
-// rejoin makes a replaced manager the standby, and starts it.
+// rejoin makes a replaced manager the standby, starts it, and waits until it has connected.
 func rejoin(ts *testscript.TestScript, root string) {
 	run(ts, "iwx-standby", "--root", root, "rejoin")
 	linkShare(ts, root)
 	start(ts, false, []string{root})
+	name := nameOf(ts, root)
+	until(ts, name+" connects to the new manager", func() bool {
+		return table(ts, "iwx-node status -H -o state", "--root", managerRoot(ts), name) != "unreachable\n"
+	})
 }
 
 // unlinkShare removes a node's link to the manager's share, and reports whether there was one.

@@ -29,6 +29,7 @@ type Cluster interface {
 	Replace(root string) (newRoot string) // kills a node, and rejoins an empty server under its name
 	SwitchOver(root string)               // promotes a node, and rejoins the old manager
 	FailOver(root string)                 // does the same after killing the manager
+	DropStandby(root string)              // makes the standby an ordinary node
 }
 
 type history struct {
@@ -37,6 +38,7 @@ type history struct {
 	cluster Cluster
 	seed    uint64
 	manager *server
+	standby *server   // nil until the first change of role
 	servers []*server // the oldest node first, which never changes its role
 	pushes  []string  // their numbers
 	step    int

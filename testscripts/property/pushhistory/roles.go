@@ -111,19 +111,31 @@ func (h *history) pickNode() *server {
 	return nodes[h.IntN(len(nodes))]
 }
 
+// pickSuccessor usually returns the standby. Otherwise it gives up the standby, so that a third server gets the role.
+func (h *history) pickSuccessor() *server {
+	successor := h.standby
+	if successor == nil || h.IntN(3) == 0 {
+		successor = h.pickNode()
+	}
+	if h.standby != nil && h.standby != successor {
+		h.cluster.DropStandby(h.standby.root)
+	}
+	return successor
+}
+
 func (h *history) switchOver() { h.changeManager("switchover", h.cluster.SwitchOver) }
 
 func (h *history) failOver() { h.changeManager("failover", h.cluster.FailOver) }
 
 func (h *history) changeManager(kind string, promote func(root string)) {
-	former, successor := h.manager, h.pickNode()
+	former, successor := h.manager, h.pickSuccessor()
 	h.Logf("> %s from %s to %s", kind, former, successor)
 	h.must("wait")
 	h.noteUnpushed(former)
 	before := h.files(former.root, describeWithTime)
 
 	promote(successor.root)
-	h.manager = successor
+	h.manager, h.standby = successor, former
 	successor.wasManager = true
 	h.must("wait")
 
@@ -142,6 +154,9 @@ func (h *history) replaceNode() {
 	h.updateKeys()
 	h.servers = slices.DeleteFunc(h.servers, func(s *server) bool { return s == lost })
 	h.addServer(h.cluster.Replace(lost.root))
+	if lost == h.standby {
+		h.standby = h.servers[len(h.servers)-1]
+	}
 }
 
 // noteUnpushed remembers the edits on the manager that the nodes have not got.
