@@ -13,7 +13,7 @@ import (
 // to follow a change. After limit, it returns an error with the differences that remain.
 func Await(run Runner, recorded []Reading, limit time.Duration) error {
 	deadline := time.Now().Add(limit)
-	for {
+	for round := 1; ; round++ {
 		var differing []Reading
 		var lines []string
 		for _, before := range recorded {
@@ -27,7 +27,7 @@ func Await(run Runner, recorded []Reading, limit time.Duration) error {
 		if differing == nil {
 			return nil
 		}
-		if time.Now().After(deadline) {
+		if round > 1 && time.Now().After(deadline) {
 			return fmt.Errorf("%d commands say something else than before:\n%s", len(differing), strings.Join(lines, "\n"))
 		}
 		recorded = differing
@@ -54,6 +54,10 @@ func (a allowance) compare(path string, before, now any) []string {
 	case []any:
 		if now, ok := now.([]any); ok {
 			return a.compareLists(path, before, now)
+		}
+	case string:
+		if now, ok := now.(string); ok && a.mask(before) == a.mask(now) {
+			return nil
 		}
 	default:
 		if before == now {
@@ -94,7 +98,7 @@ func (a allowance) compareLists(path string, before, now []any) []string {
 		}
 		added = slices.Delete(added, i, i+1)
 	}
-	if a.grows && strings.Count(path, ".") <= 1 { // Only the rows of the result may grow, and no list inside one.
+	if slices.Contains(a.growing, path[strings.LastIndex(path, ".")+1:]) {
 		return found
 	}
 	for _, item := range added {

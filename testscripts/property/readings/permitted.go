@@ -1,41 +1,80 @@
 package readings
 
 import (
-	"slices"
+	"regexp"
 	"strings"
 )
 
-// moreRows stands for a field in permitted: the result may gain rows, but must keep those that it had.
-const moreRows = "+"
-
-// A permission lets some fields of some verbs differ after two switchovers.
+// A permission lets a part of some verbs' results differ after a switchover and the one back.
 type permission struct {
-	verbs  string // separated by commas
-	fields string // JSON keys, separated by spaces
+	verbs  string // tools or verbs, separated by commas
+	fields string // JSON keys whose values may change, separated by spaces
+	text   string // a regular expression for the part of a text that may change
+	grows  string // the JSON key of a list that may gain items, but must keep those that it had
 	reason string
 }
+
+// statuses are the verbs that report on servers.
+const statuses = "iwx-cluster-setup status, iwx-standby status, iwx-queue status, iwx-node status, iwx-node list, iwx-node show"
 
 // permitted lists the differences that are not faults. Before you add one, ask whether an administrator would mind it.
 func permitted() []permission {
 	return []permission{
-		{"iwx-queue log", moreRows, "A switchover begins an epoch, and records its changes."},
-		{"iwx-mail log", moreRows, "iwx-mail check sends test messages."},
+		{verbs: statuses, fields: "since last_seen last_backup", text: `\d+[smh] ago`,
+			reason: "Time has passed, and the daemons have started again."},
+		{verbs: "iwx-lb status, iwx-lb probe", fields: "since checked took",
+			reason: "The services have been checked again."},
+		{verbs: "iwx-cluster-setup preflight", text: `\d+ MiB free`,
+			reason: "Free space is never the same twice."},
+		{verbs: statuses, fields: "head done position",
+			reason: "The log has the records of both switchovers."},
+		{verbs: "iwx-queue log", grows: "records",
+			reason: "The same."},
+		{verbs: "iwx-queue log", fields: "at by text bytes erased",
+			reason: "Backups leave out the contents of changes to the state. The journal says who made them."},
+		{verbs: statuses, fields: "profile_desired profile_reached",
+			reason: "These hashes cover the newest backup and the revision of the mail addresses."},
+		{verbs: "iwx-node list, iwx-node show", fields: "joined certificate certificate_expires",
+			reason: "A former manager joins again, and gets a new certificate."},
+		{verbs: "iwx-node token list", grows: "tokens",
+			reason: "It uses a token for that."},
+		{verbs: "iwx-queue history", grows: "attempts",
+			reason: "As a node, the first manager has run the baseline entries that were only for nodes."},
+		{verbs: "iwx-queue show", grows: "replays",
+			reason: "The same."},
+		{verbs: "iwx-dns export", text: `hostmaster\S+ \d+`,
+			reason: "A new manager raises the serial numbers, so that secondaries follow it."},
+		{verbs: "iwx-mail log", grows: "messages",
+			reason: "iwx-mail check sends test messages."},
 	}
 }
 
 // An allowance is what may differ in the result of one command.
 type allowance struct {
-	fields []string
-	grows  bool
+	fields  []string
+	texts   []*regexp.Regexp
+	growing []string
 }
 
 func allowanceFor(command string) allowance {
 	var a allowance
 	for _, p := range permitted() {
-		if isOneOf(command, strings.Split(p.verbs, ", ")) {
-			a.fields = append(a.fields, strings.Fields(p.fields)...)
+		if !isOneOf(command, strings.Split(p.verbs, ", ")) {
+			continue
+		}
+		a.fields = append(a.fields, strings.Fields(p.fields)...)
+		a.growing = append(a.growing, strings.Fields(p.grows)...)
+		if p.text != "" {
+			a.texts = append(a.texts, regexp.MustCompile(p.text))
 		}
 	}
-	a.grows = slices.Contains(a.fields, moreRows)
 	return a
+}
+
+// mask removes the parts of a text that may change.
+func (a allowance) mask(text string) string {
+	for _, pattern := range a.texts {
+		text = pattern.ReplaceAllString(text, "")
+	}
+	return text
 }

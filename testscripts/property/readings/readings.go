@@ -28,7 +28,7 @@ func samples() map[string][]string {
 		"key":      {"site.memory_percent", "backup.repository"},
 		"node":     {"web1", "web2"},
 		"owner":    {"shop.example"},
-		"policy":   {"http", "8080"},
+		"policy":   {"http"},
 		"probe":    {"http"},
 		"site":     {"shop.example"},
 		"template": {"default"},
