@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"reflect"
 	"slices"
 
@@ -28,11 +29,24 @@ func addUniformFlags(parser *kong.Kong) error {
 // addWait adds --wait to a verb that waits by default. If the verb has --no-wait, the two exclude each other.
 func addWait(verb *kong.Node) {
 	wait := ignoredFlag("wait", 0)
+	wait.Mapper = alwaysOn{}
 	verb.Flags = append(verb.Flags, wait)
 	if noWait := ownFlag(verb, "no-wait"); noWait != nil {
 		wait.Xor = append(wait.Xor, "wait")
 		noWait.Xor = append(noWait.Xor, "wait")
 	}
+}
+
+// alwaysOn reads a switch that cannot be turned off, and refuses a value for it instead of ignoring that.
+type alwaysOn struct{}
+
+func (alwaysOn) IsBool() bool { return true }
+
+func (alwaysOn) Decode(ctx *kong.DecodeContext, _ reflect.Value) error {
+	if ctx.Scan.Peek().Type == kong.FlagValueToken && ctx.Scan.Pop().Value != "true" {
+		return errors.New("this verb waits by default, and the flag takes no value")
+	}
+	return nil
 }
 
 // ignoredFlag returns a hidden switch whose value is stored outside the verb.

@@ -25,6 +25,10 @@ func (s Setup) ForManager(server string) Setup {
 		if slices.Contains(policy.Only, server) {
 			policy.Only = replaceMember(policy.Only, server, ManagerID)
 		}
+		if _, given := policy.Weights[ManagerID]; given && !policy.HasMember(ManagerID) {
+			policy.Weights = maps.Clone(policy.Weights)
+			delete(policy.Weights, ManagerID)
+		}
 	}
 
 	stored := s
@@ -43,8 +47,9 @@ func (s Setup) ForManager(server string) Setup {
 
 // ForStorage is the reverse of ForManager. before is the stored setup from which s was derived.
 //
-// What named the server before still does. What is new for the manager belongs to its role, unless sites are routed to
-// servers: their share of the sites stays with the server, since a move would empty its caches.
+// What named the server before still does. A new weight or drain of the manager belongs to its role, unless sites are
+// routed to servers: a share of the sites stays with the server, since a move would empty its caches. A list of several
+// members names servers, and a policy for the manager alone stays with the role.
 func (s Setup) ForStorage(server string, before Setup) Setup {
 	s.Policies = slices.Clone(s.Policies)
 	for i := range s.Policies {
@@ -53,11 +58,10 @@ func (s Setup) ForStorage(server string, before Setup) Setup {
 		if found := slices.IndexFunc(before.Policies, func(p Policy) bool { return p.Key() == policy.Key() }); found >= 0 {
 			old = before.Policies[found]
 		}
-		// A policy for the manager alone always stays with the role.
 		pinned := policy.Scheduler == BySite && !slices.Equal(policy.Only, []string{ManagerID})
 		policy.storeWeight(server, &old, pinned)
 		if slices.Contains(policy.Only, ManagerID) {
-			ids := storedAs(server, slices.Contains(old.Only, server), slices.Contains(old.Only, ManagerID), pinned)
+			ids := storedAs(server, slices.Contains(old.Only, server), slices.Contains(old.Only, ManagerID), len(policy.Only) > 1)
 			policy.Only = replaceMember(policy.Only, ManagerID, ids...)
 		}
 	}
@@ -81,7 +85,7 @@ func (s Setup) ForStorage(server string, before Setup) Setup {
 // storeWeight moves the manager's weight to the key under which it is stored.
 func (p *Policy) storeWeight(server string, old *Policy, pinned bool) {
 	ownWeight, namedServer := old.Weights[server]
-	_, namedRole := old.Weights[ManagerID]
+	roleWeight, namedRole := old.Weights[ManagerID]
 	weight, given := p.Weights[ManagerID]
 	p.Weights = maps.Clone(p.Weights)
 	switch {
@@ -90,7 +94,18 @@ func (p *Policy) storeWeight(server string, old *Policy, pinned bool) {
 		p.Weights[server] = weight
 	case given && namedServer: // The role's weight hides the server's own, which applies again when it is a node.
 		p.Weights[server] = ownWeight
+	case namedRole && !old.HasMember(ManagerID) && !old.HasMember(server) && !p.HasMember(ManagerID): // It was not shown.
+		p.Weights = withWeight(p.Weights, ManagerID, roleWeight)
 	}
+}
+
+// withWeight adds a weight to a map, which may be nil.
+func withWeight(weights map[string]int, id string, weight int) map[string]int {
+	if weights == nil {
+		weights = map[string]int{}
+	}
+	weights[id] = weight
+	return weights
 }
 
 // storedAs returns the IDs under which something of the manager's is stored, given what it has named so far.

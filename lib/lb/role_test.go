@@ -24,7 +24,7 @@ func TestForManager(t *testing.T) {
 		only    []string
 		drained string
 	}{
-		"other": {map[string]int{role: 20, "web1": 150}, []string{"web1", "web2"}, "web2"},
+		"other": {map[string]int{"web1": 150}, []string{"web1", "web2"}, "web2"},
 		"web1":  {map[string]int{role: 20}, []string{role, "web2"}, "web2"},
 		"web2":  {map[string]int{role: 20, "web1": 150}, []string{role, "web1"}, role},
 	}
@@ -48,9 +48,9 @@ func TestForStorage(t *testing.T) {
 		before, changed, want lb.Setup
 	}{
 		{
-			name:    "a new weight and membership belong to the role",
+			name:    "a new weight belongs to the role, and a place among several members to the server",
 			changed: setupOf("wlc", map[string]int{role: 20}, role, "web2"),
-			want:    setupOf("wlc", map[string]int{role: 20}, role, "web2"),
+			want:    setupOf("wlc", map[string]int{role: 20}, "web1", "web2"),
 		},
 		{
 			name:    "a share of the sites belongs to the server",

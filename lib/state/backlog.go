@@ -72,6 +72,10 @@ type OwedEntry struct {
 	// AsNode is true if the server only needs it once it is a node: it has queued the entry for the nodes itself, or the
 	// entry installs a node's packages.
 	AsNode bool
+
+	// Restores is true for a push that the server has queued itself. It only has to put its own files back, in case an
+	// owed entry before the push changes them.
+	Restores bool
 }
 
 // Overdue returns the entries that the manager should have run before it took over, in order. Changes of sites are not
@@ -113,6 +117,8 @@ type owing struct {
 	voided  map[uint64]bool // skipped or cancelled for this server
 	ownTerm bool            // see owed
 	entries []OwedEntry
+
+	hasCommand bool // one of the entries is an administrator's command, which may change any file
 }
 
 // owed returns the entries of earlier managers that this one has not run, and with ownTerm also those that it has queued
@@ -148,9 +154,8 @@ func (s *Store) owed(ctx context.Context, ownTerm bool) ([]OwedEntry, error) {
 			return nil, err
 		}
 	}
-	// Even without ownTerm, this server's own pushes decide which of the earlier ones it still needs.
-	hasPushes := slices.ContainsFunc(o.entries, func(e OwedEntry) bool { return e.Push != nil })
-	if ownTerm || hasPushes || len(backlog.Entries) > 0 {
+	// Even without ownTerm, this server's own pushes replace earlier ones, and restore files after earlier commands.
+	if ownTerm || len(o.entries) > 0 || len(backlog.Entries) > 0 {
 		err = s.Entries(ctx, EntryFilter{Kind: queue.KindCommand, After: termBegan - 1}, o.add)
 	}
 	return o.entries, err
@@ -190,31 +195,44 @@ func (o *owing) add(r *queue.Record) error {
 	isAddressed := targets.Include(o.term.Server, o.Start, r.Seq) && !o.voided[r.Seq] &&
 		!o.past.Terms.LeavesOut(o.term.Server, r.OpID, targets, origin)
 	_, isListed := slices.BinarySearch(o.Entries, r.Seq)
+	isInstall := len(command.Argv) > 1 && command.Argv[0] == "iwx-cluster-setup" && command.Argv[1] == "install"
 
 	switch {
 	case origin == cluster.SiteOrder:
 		return nil
 	case isListed, r.Epoch < o.term.Epoch && r.Seq > o.Seen && !o.past.Superseded[r.Seq]:
-		entry.AsNode = len(command.Argv) > 1 && command.Argv[0] == "iwx-cluster-setup" && command.Argv[1] == "install"
+		entry.AsNode = isInstall
 	case r.Epoch < o.term.Epoch:
 		return nil
 	case entry.Push != nil && entry.Push.IsUndo(): // An undo leaves the manager's files alone.
 		return nil
 	case origin == cluster.ForNodes && o.ownTerm:
 		entry.AsNode = true
-	case entry.Push == nil || !o.overtake(entry.Push):
+	case entry.Push == nil:
 		return nil
+	case !isAddressed: // It cannot take the place of an earlier push that restores files.
+		o.overtake(entry.Push, false)
+		return nil
+	default:
+		mustFollow := o.overtake(entry.Push, true)
+		if !mustFollow && !o.hasCommand {
+			return nil
+		}
+		entry.Restores = true
 	}
 	if isAddressed {
 		o.entries = append(o.entries, entry)
+		o.hasCommand = o.hasCommand || entry.Push == nil && !isInstall
 	}
 	return nil
 }
 
 // overtake drops the owed pushes whose files this server has since pushed itself, since they would bring back older
 // versions. It reports whether one is left that overwrites some of those files, so that the newer push has to follow it.
-func (o *owing) overtake(newer *queue.Push) (mustFollow bool) {
-	o.entries = slices.DeleteFunc(o.entries, func(e OwedEntry) bool { return e.Push != nil && newer.Replaces(e.Push) })
+func (o *owing) overtake(newer *queue.Push, withRestoring bool) (mustFollow bool) {
+	o.entries = slices.DeleteFunc(o.entries, func(e OwedEntry) bool {
+		return e.Push != nil && (withRestoring || !e.Restores) && newer.Replaces(e.Push)
+	})
 	return slices.ContainsFunc(o.entries, func(e OwedEntry) bool { return e.Push != nil && newer.Overlap(e.Push) != "" })
 }
 

@@ -90,6 +90,16 @@ func TestManagerOwesOnlyBaselineAdds(t *testing.T) {
 	l.expect(nil, []string{"baseline add"})
 }
 
+func TestPushesAfterAnOwedCommandRestoreTheirFiles(t *testing.T) {
+	l := newNamedLog(t)
+	l.push("before", forBaseline, "/a")
+	l.add("add", forBaseline)
+	l.push("old", forBaseline, "/b")
+	l.push("new", queue.Members(), "/b")
+	l.push("for another", queue.Nodes("web2"), "/b")
+	l.expect(nil, []string{"add", "new"})
+}
+
 func TestRestoredManagerOwesTheBaseline(t *testing.T) {
 	l := newNamedLog(t)
 	l.push("old", forBaseline, "/a")
@@ -111,15 +121,23 @@ func TestOwedPushesRevertNoFile(t *testing.T) {
 	l.push("a", queue.Members(), "/a")
 	l.push("b and c", queue.Members(), "/b", "/c")
 	l.add("for another", queue.Nodes("web2"))
-	l.add("for it", queue.Nodes("web1"))
 	l.takeOver(state.Backlog{Start: 1, Seen: 2, Entries: []uint64{2}})
-	all := []string{"a", "b and c", "for it"}
+	all := []string{"a", "b and c"}
 	l.expect(all, all)
 
 	l.push("newer a", queue.Members(), "/a")
 	l.push("newer b", queue.Members(), "/b")
 	l.push("d", queue.Members(), "/d")
-	all = []string{"b and c", "for it", "newer b"}
+	all = []string{"b and c", "newer b"}
+	l.expect(all, all)
+}
+
+func TestOwnPushesFollowOverdueCommands(t *testing.T) {
+	l := newNamedLog(t)
+	l.add("for it", queue.Nodes("web1"))
+	l.takeOver(state.Backlog{Start: 1})
+	l.push("own", queue.Members(), "/a")
+	all := []string{"for it", "own"}
 	l.expect(all, all)
 }
 

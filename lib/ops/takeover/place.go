@@ -6,7 +6,9 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/ops/queue/catchup"
 	"iwx/lib/ops/setup"
+	"iwx/lib/queue/install"
 	"iwx/lib/state"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
@@ -52,12 +54,26 @@ func (r *rejoining) readPlace() (*setup.FormerManager, error) {
 	}
 	former := &setup.FormerManager{Start: backlog.Start}
 	former.Head = cluster.WirePosition(head)
+	var commands []string
 	for _, entry := range owed {
 		if entry.Seq == backlog.Begun {
 			r.Warnf("entry %d was cut short on this server and will not run again; to check it: iwx-queue show %[1]d", entry.Seq)
 			continue
 		}
+		if entry.Restores {
+			if err := (install.Node{Paths: r.Paths}).SaveOwnVersion(r.Ctx, entry.OpID, entry.Push); err != nil {
+				r.Warnf("cannot keep the files of entry %d safe from earlier commands: %s", entry.Seq, fault.Message(err))
+				continue
+			}
+		}
 		former.Owed = append(former.Owed, entry.Seq)
+		if entry.Push == nil {
+			commands = append(commands, fmt.Sprint(entry.Seq))
+		}
+	}
+	if commands != nil {
+		r.Notef("as a node, this server runs %s that it has not run yet: %s",
+			human.Count(len(commands), "command", "commands"), human.JoinAtMost(commands, 10))
 	}
 	former.Sites, err = r.Store.SitesHere(r.Ctx)
 	return former, err

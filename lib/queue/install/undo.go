@@ -44,7 +44,8 @@ func (n Node) saveReceipt(j *journal) error {
 func (n Node) compareUndo(ctx context.Context, p *queue.Push) ([]Change, error) {
 	r, files, reverted := receipt{}, baseline.Files{}, map[string]bool{}
 	// A node that has no files of its own from before the push gets those of the baseline.
-	if p.Undoes.Seq < n.Start || atomicfile.IsMissing(n.receiptFile(p.Undoes)) && n.Done != nil && n.Done(p.Undoes) {
+	wasDone := atomicfile.IsMissing(n.receiptFile(p.Undoes)) && n.Done != nil && n.Done(p.Undoes)
+	if p.Undoes.Seq < n.Start || wasDone || atomicfile.Exists(n.ownVersionFile(p.Undoes)) {
 		files.Prepend(p.Items)
 	}
 	// A push that was corrected may have succeeded here, and its broken files must not come back.

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
+	"iwx/lib/queue/install"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
@@ -66,7 +67,7 @@ func Run(ctx context.Context, server *local.Server, options Options) error {
 	if options.DryRun {
 		return c.describe(ctx, overdue)
 	}
-	if err := c.prepare(ctx); err != nil {
+	if err := c.prepare(ctx, overdue); err != nil {
 		return err
 	}
 	for _, entry := range overdue {
@@ -87,6 +88,9 @@ func (c *catchUp) describe(ctx context.Context, overdue []state.OwedEntry) error
 			return err
 		}
 		verb := "run"
+		if entry.Restores {
+			verb = "keep this server's files of"
+		}
 		if slices.Contains(c.Skip, entry.Seq) {
 			verb = "skip"
 		}
@@ -106,7 +110,15 @@ func (c *catchUp) command(ctx context.Context, seq uint64) (*queue.Command, erro
 }
 
 // prepare sets up the runner, and lists every owed entry in the backlog, so that each can be struck off on its own.
-func (c *catchUp) prepare(ctx context.Context) (err error) {
+func (c *catchUp) prepare(ctx context.Context, overdue []state.OwedEntry) (err error) {
+	for _, entry := range overdue {
+		if !entry.Restores {
+			continue
+		}
+		if err := (install.Node{Paths: c.Paths}).SaveOwnVersion(ctx, entry.OpID, entry.Push); err != nil {
+			return fault.Errorf("cannot keep the files of entry %d safe from earlier commands: %w", entry.Seq, err)
+		}
+	}
 	if c.runner, err = replay.NewRunner(c.Paths); err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 // Conditions returns a warning while the manager has entries to catch up with.
 func Conditions(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
 	overdue, err := server.Store.Overdue(ctx)
+	overdue = lists.Filter(overdue, func(e state.OwedEntry) bool { return !e.Restores })
 	if err != nil || len(overdue) == 0 {
 		return nil, err
 	}

@@ -41,7 +41,16 @@ func Receive(ctx context.Context, server *local.Server, d Delivery) error {
 	if err := node.Prune(time.Duration(server.Config.Queue.HistoryDays)*24*time.Hour, server.Now()); err != nil {
 		server.Warnf("cannot remove old copies of replaced files: %v", err)
 	}
-	if err := installOrFallBack(ctx, server, d); err != nil {
+	own, err := node.OwnVersion(d.Op)
+	if err != nil {
+		return err
+	}
+	if own != nil {
+		err = node.Install(ctx, d.Op, own, d.Shell, d.Out)
+	} else {
+		err = installOrFallBack(ctx, server, d)
+	}
+	if err != nil {
 		return err
 	}
 	return server.Store.RecordOp(ctx, d.Op, digest, server.Now())

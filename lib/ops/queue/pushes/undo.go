@@ -52,13 +52,15 @@ func RehearseUndo(ctx context.Context, server *local.Server, name entries.Name, 
 	b.Nodes = lists.Filter(members, func(n cluster.Node) bool { return targets.Include(n.ID, n.Start, r.Seq) })
 	undo := &queue.Push{Undoes: r.OpID, Corrects: push.Corrects, Check: check, Reload: *cmp.Or(reload, &push.Reload)}
 	if targets.Scope != queue.ScopeBaseline {
-		if err := warnOfFormerManager(ctx, b, r.OpID); err != nil {
-			return nil, err
-		}
 		b.Targets = queue.Nodes(lists.Map(b.Nodes, entries.NodeID)...)
 		b.Targets.Rolling = targets.Rolling
 	} else if undo.Items, err = earlierVersions(ctx, b, r.Seq, push); err != nil {
 		return nil, err
+	}
+	if len(undo.Items) < len(push.Items) {
+		if err := warnOfFormerManager(ctx, b, r.OpID); err != nil {
+			return nil, err
+		}
 	}
 	if err := needUndo(ctx, b, "undo a push"); err != nil {
 		return nil, err
@@ -75,11 +77,12 @@ func RehearseUndo(ctx context.Context, server *local.Server, name entries.Name, 
 }
 
 // warnOfFormerManager points out a node that was the manager when a push was queued, and so has kept no earlier files.
+// It can only go back to versions that the baseline has.
 func warnOfFormerManager(ctx context.Context, b *entries.Batch, push queue.OpID) error {
 	terms, err := b.Server.Store.Terms(ctx)
 	for _, n := range b.Nodes {
 		if n.ID == terms.ManagerIn(push.Epoch) {
-			b.Server.Warnf("%s was the manager when entry %d was queued, and has no earlier files to restore", n.Name, push.Seq)
+			b.Server.Warnf("%s was the manager when entry %d was queued, and cannot restore all of its files", n.Name, push.Seq)
 			b.Server.Hint("restore the files on this server, then: iwx-queue push --node " + n.Name + " FILE")
 		}
 	}
