@@ -69,6 +69,9 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	                        "client NAME" uses the application, see testscripts/fixtures/browser
 //	cpmove [OPTION...] PATH write a cPanel archive, see testscripts/fixtures/cpmove
 //	client mailmodel ARG... send generated mail, and compare the result with a model, see testscripts/property/mailmodel
+//	record-readings SERVER FILE [VERB...]  write what all reading verbs say there to a file; these verbs may fail,
+//	                        see testscripts/property/readings
+//	compare-readings SERVER FILE  print how they differ from that now, except for the permitted differences
 //	follow PAGE SECTION...  run the commands of a manual page, see page.go
 //	tests SERVER PACKAGE [VARIABLE=VALUE...]
 //	                        run a package's tests there, also those with the tag lab
@@ -107,6 +110,9 @@ func (s *session) Commands() map[string]scriptCommand {
 		"cpmove":       generateAccount,
 		"follow":       s.follow,
 		"tests":        s.tests,
+
+		"record-readings":  s.recordReadings,
+		"compare-readings": s.compareReadings,
 	}
 }
 
