@@ -401,6 +401,10 @@ func (p *promotion) stopDaemon() error {
 		return err
 	}
 	p.held = append(p.held, func() { lock.Close() }, p.guardLogins())
+	// The share is about to be replaced. With the lease, the sites' workers would keep restarting without their files.
+	if err := atomicfile.Remove(p.JobLease); err != nil {
+		return err
+	}
 	const step = "stop the site change that is running here"
 	defer p.AnnounceIfSlow(step)()
 	ctx, cancel := fault.WithTimeout(p.Ctx, attempt.KillAfter+time.Minute, step)
