@@ -9,6 +9,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/state"
+	"iwx/lib/sys/lists"
 )
 
 // MaxBatch limits the commands that are queued together, and the entries in a range.
@@ -61,7 +62,7 @@ func (b *Batch) Queue(ctx context.Context) error {
 		}
 	}
 	b.Server.Poke()
-	b.announce("queued as " + b.Numbers())
+	b.announce(ctx, "queued as "+b.Numbers())
 	return nil
 }
 
@@ -77,7 +78,7 @@ func (b *Batch) Numbers() string {
 }
 
 // announce prints what was queued and for which nodes, unless the batch is quiet. It always prints the warnings.
-func (b *Batch) announce(what string) {
+func (b *Batch) announce(ctx context.Context, what string) {
 	if !b.Quiet {
 		b.Server.Notef("%s%s", what, b.describeNodes())
 		for _, remark := range b.Remarks {
@@ -87,10 +88,18 @@ func (b *Batch) announce(what string) {
 	b.Server.WarnAll(b.Warnings)
 	if len(b.Nodes) > 0 {
 		b.Server.WarnIfDown(WhileIdle)
+	} else if away := b.formerManagers(ctx); away != nil {
+		b.Server.Notef("it will run on %s after iwx-standby rejoin", NameList(away))
 	} else if b.Targets.Scope != queue.ScopeBaseline {
 		b.Server.Warnf("there are no nodes yet, and nodes that join later will not replay it")
 		b.Server.Hint("to include future nodes, queue it again with --baseline")
 	}
+}
+
+// formerManagers returns the replaced managers that have not rejoined yet.
+func (b *Batch) formerManagers(ctx context.Context) []cluster.Node {
+	managers, _ := b.Server.Store.Managers(ctx) // It is only for a note.
+	return lists.Filter(managers, func(n cluster.Node) bool { return n.ID != b.Server.Identity.NodeID })
 }
 
 // describeNodes returns the end of the sentence that announces the batch, such as " for 2 nodes".

@@ -77,7 +77,7 @@ func (b *Batch) RunHereFirst(ctx context.Context, command *queue.Command, run fu
 			"once that is fixed: iwx-queue release %s", HeldName(id))
 	}
 	server.Poke()
-	b.announce(fmt.Sprintf("queued as %d", b.First.Seq))
+	b.announce(ctx, fmt.Sprintf("queued as %d", b.First.Seq))
 	return 0, nil
 }
 
