@@ -16,5 +16,6 @@ type Lack struct {
 	Vital  bool   `json:"vital,omitempty"` // a takeover would take the sites or mail down
 
 	Tolerable bool `json:"tolerable,omitempty"`  // automatic failover can be armed in spite of it
+	Minor     bool `json:"minor,omitempty"`      // nor does it hold up iwx-node reboot or upgrade
 	OnManager bool `json:"on_manager,omitempty"` // the hint is not about the standby
 }

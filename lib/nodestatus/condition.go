@@ -132,6 +132,9 @@ func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition
 	return list
 }
 
+// StandbyDiffers is the state of a standby that can take over, but would then behave differently from the manager.
+const StandbyDiffers = "differs"
+
 // Standby returns the conditions of the standby's copies, and of what it lacks for a takeover.
 func Standby(m *cluster.MirrorStatus, now time.Time) (list []condition.Condition) {
 	list = append(list, mirrorCondition(m, now))
@@ -143,7 +146,13 @@ func Standby(m *cluster.MirrorStatus, now time.Time) (list []condition.Condition
 		if lack.OnManager {
 			hint = lack.Hint
 		}
-		list = append(list, condition.Condition{Kind: condition.KindStandby, Item: lack.Name, State: "incomplete", Severity: condition.Warning, Detail: lack.Detail, Hint: hint})
+		state := "incomplete"
+		if lack.Minor {
+			state = StandbyDiffers
+		}
+		list = append(list, condition.Condition{
+			Kind: condition.KindStandby, Item: lack.Name, State: state, Severity: condition.Warning, Detail: lack.Detail, Hint: hint,
+		})
 	}
 	return list
 }

@@ -42,7 +42,11 @@ func findStationary(ctx context.Context, s *local.Server, c *desired.Cluster) (f
 // FindDifferences returns how the standby s would behave differently from the manager. Unlike FindLacks, it is cheap enough
 // for every run of the mirror.
 func FindDifferences(ctx context.Context, s *local.Server, u *Uses) []cluster.Lack {
-	stationary := slices.Concat(compareZones(s, u.Zones), compareMail(s, &u.Mail), compareMetrics(s, u.Metrics))
+	stationary := slices.Concat(compareMail(s, &u.Mail), compareMetrics(s, u.Metrics))
+	for i := range stationary {
+		stationary[i].Minor = true
+	}
+	stationary = append(compareZones(s, u.Zones), stationary...)
 	for i := range stationary {
 		stationary[i].Tolerable = true
 	}

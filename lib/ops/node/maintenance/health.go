@@ -176,7 +176,10 @@ func (v *view) canSwitch() error {
 			return fault.Hint(fault.New(fault.Failed, "%s is drained, so it cannot take part in a switchover", v.Name(d.Server)), "iwx-lb undrain %s", v.Name(d.Server))
 		}
 	}
-	if i := slices.IndexFunc(n.Conditions, func(c condition.Condition) bool { return c.Kind == condition.KindStandby }); i >= 0 && !v.excused(n.Name) {
+	isLack := func(c condition.Condition) bool {
+		return c.Kind == condition.KindStandby && c.State != nodestatus.StandbyDiffers
+	}
+	if i := slices.IndexFunc(n.Conditions, isLack); i >= 0 && !v.excused(n.Name) {
 		return v.problem(n.Conditions[i])
 	}
 	return nil

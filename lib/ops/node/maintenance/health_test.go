@@ -2,9 +2,14 @@ package maintenance
 
 import (
 	"testing"
+	"time"
 
+	"iwx/lib/cluster"
 	"iwx/lib/condition"
 	"iwx/lib/lb"
+	"iwx/lib/local"
+	"iwx/lib/nodestatus"
+	"iwx/lib/ops/balancer/client"
 )
 
 func TestPlanExplainsOnlyTheServerUnderWay(t *testing.T) {
@@ -37,6 +42,20 @@ func TestLastServerOfAServiceCannotBeSpared(t *testing.T) {
 	for name, want := range map[string]bool{"web1": false, "web2": true, "web3": true} {
 		if err := v.canSpare(name); (err == nil) != want {
 			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestOnlyARealLackHoldsUpTheSwitchover(t *testing.T) {
+	for _, minor := range []bool{true, false} {
+		standby := nodestatus.Row{}
+		standby.Name, standby.Status.Reboot = "web1", &cluster.RebootStatus{}
+		mirror := &cluster.MirrorStatus{Lacks: []cluster.Lack{{Name: "something", Minor: minor}}}
+		standby.Conditions = nodestatus.Standby(mirror, time.Now())
+		server := &local.Server{Identity: &cluster.Identity{Name: "manager"}, Caller: local.Caller{Now: time.Now}}
+		v := &view{Balancing: &client.Balancing{Server: server}, nodes: []nodestatus.Row{standby}, standby: "web1"}
+		if err := v.canSwitch(); (err == nil) != minor {
+			t.Errorf("with a lack whose Minor is %t: %v", minor, err)
 		}
 	}
 }
