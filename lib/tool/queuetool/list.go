@@ -279,7 +279,7 @@ func (l *lister) row(r *queue.Record) (row listed, err error) {
 	p := l.fleet.Progress(targets, r.OpID, voids, attempts)
 	row = listed{
 		name: fmt.Sprint(r.Seq), epoch: r.Epoch, state: progressMark(p, l.people),
-		halted: slices.Concat(p.Halted, p.Unknown), total: p.Total, done: p.Done, command: entries.CommandLine(r.Body),
+		halted: slices.Concat(p.Halted, p.Unknown), total: p.Total, done: p.Done, command: entries.CommandLineFor(r.Body, l.people),
 	}
 	// At most one of body and stub is set.
 	if command, err := queue.DecodeCommand(slices.Concat(r.Body, r.Stub)); err == nil {

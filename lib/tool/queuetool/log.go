@@ -60,7 +60,7 @@ func (v *logVerb) Run(c *cli.Context, server anyServer) error {
 	seq := uint64(0) // the last record that was read
 	var row logged
 	matches := func(r *queue.Record) bool {
-		seq, row = max(seq, r.Seq), newLogged(r, names, keys)
+		seq, row = max(seq, r.Seq), newLogged(r, names, keys, v.Output.Human())
 		return v.selects(row, c.Now())
 	}
 	err = server.Store.Entries(c, state.EntryFilter{Newest: true, Limit: number, Matches: matches}, func(*queue.Record) error {
@@ -118,8 +118,8 @@ func (v *logVerb) Run(c *cli.Context, server anyServer) error {
 
 // newLogged returns the row of a record of any kind, also if this version cannot read it. names has
 // the names of the nodes, by id, and keys the data keys, by generation. Both may be nil.
-func newLogged(r *queue.Record, names map[string]string, keys map[uint64][]byte) logged {
-	row := logged{op: r.OpID, kind: r.KindName(), hash: r.Hash, digest: r.Digest, size: len(r.Body), erased: r.Erased, what: entries.CommandLine(r.Body)}
+func newLogged(r *queue.Record, names map[string]string, keys map[uint64][]byte, people bool) logged {
+	row := logged{op: r.OpID, kind: r.KindName(), hash: r.Hash, digest: r.Digest, size: len(r.Body), erased: r.Erased, what: entries.CommandLineFor(r.Body, people)}
 	targets, err := queue.DecodeTargets(r.Targets)
 	if err != nil {
 		row.targets = "(" + err.Error() + ")"

@@ -64,7 +64,7 @@ func lostTable() cli.Table[lostEntry] {
 // newLostEntry returns the table row for a record that the manager has lost. It lists those of the nodes
 // that have run the command.
 func newLostEntry(r *queue.Record, nodes []cluster.Node) lostEntry {
-	row := lostEntry{logged: newLogged(r, nil, nil)}
+	row := lostEntry{logged: newLogged(r, nil, nil, true)}
 	targets, err := queue.DecodeTargets(r.Targets)
 	for i := range nodes {
 		n := &nodes[i]

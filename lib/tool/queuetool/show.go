@@ -140,6 +140,9 @@ func (v *showVerb) entry(c *cli.Context, server anyServer, f *entries.Fleet, nam
 		targets: targetNames(targets, names), nodes: entryStates(f, r, targets, voids, attempts, turns, names),
 	}
 	s.command, s.line = decodeCommand(r.Body, r.Erased)
+	if s.command != nil && !v.Output.Human() {
+		s.line = s.command.ScriptLine()
+	}
 	if v.Text {
 		addRunning(c, server.Server, f, r, s.nodes)
 	}

@@ -138,6 +138,15 @@ func CommandLine(body []byte) string {
 	return command.String()
 }
 
+// CommandLineFor is CommandLine for people, and otherwise shows a push in the form that scripts rely on.
+func CommandLineFor(body []byte, people bool) string {
+	command, err := queue.DecodeCommand(body)
+	if people || err != nil {
+		return CommandLine(body)
+	}
+	return command.ScriptLine()
+}
+
 // PushOf returns the push in a record, or nil if the record is anything else.
 func PushOf(r *queue.Record) *queue.Push {
 	command, err := queue.DecodeCommand(r.Body)
