@@ -517,7 +517,7 @@ func TestByHandChangesRole(t *testing.T) {
 	former.comes("www.hand.example", "192.0.2.90", atOnce())
 
 	// The successor has a newer version of the zone, which this server cannot fetch.
-	c.manager, c.primary.Secondaries = c.web1, []Peer{former.peer("former.iwx")}
+	c.manager, c.primary.Secondaries = c.web1, []dnsitem.Peer{former.peer("former.iwx")}
 	newer := zoneOf("hand.example", "192.0.2.91")
 	c.serve(t, zoneOf("a.example", "192.0.2.81"), newer)
 	c.follow(t, former)
