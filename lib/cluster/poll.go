@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"slices"
 	"sync"
 	"time"
 
@@ -349,12 +348,10 @@ func recordFor(n *Registration, r queue.Record, past *Past) queue.Record {
 	}
 	targets, err := queue.DecodeTargets(r.Targets)
 	switch {
-	case err != nil:
+	case err != nil, !targets.Include(n.ID, n.Start, r.Seq):
 		r.Body = nil
-	case !targets.Include(n.ID, n.Start, r.Seq):
-		// A node of an earlier version would expect the entries that name its former installation.
-		namesNode := targets.Scope == queue.ScopeNodes && slices.Contains(targets.Nodes, n.ID)
-		r.Body, r.Erased = nil, r.Erased || namesNode
+	case targets.Predate(n.Start, r.Seq):
+		r.Body, r.Erased = nil, true
 	case past != nil && r.Kind == queue.KindCommand:
 		past.mark(&r, targets, n)
 	}

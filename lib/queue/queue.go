@@ -120,7 +120,7 @@ func Members() Targets { return Targets{Scope: ScopeMembers} }
 func Nodes(ids ...string) Targets { return Targets{Scope: ScopeNodes, Nodes: lists.Unique(ids)} }
 
 // Include reports whether the entry numbered seq is for the node whose first
-// own entry is start. An entry that names the node before that was for an earlier installation of the server.
+// own entry is start.
 func (t Targets) Include(node string, start, seq uint64) bool {
 	switch t.Scope {
 	case ScopeMembers:
@@ -129,10 +129,14 @@ func (t Targets) Include(node string, start, seq uint64) bool {
 		return true
 	case ScopeNodes:
 		_, found := slices.BinarySearch(t.Nodes, node)
-		return found && start <= seq
+		return found
 	}
 	return false
 }
+
+// Predate reports whether the record numbered seq names nodes, and is older than the first own entry of one of them. It
+// was then meant for an earlier installation of that server.
+func (t Targets) Predate(start, seq uint64) bool { return t.Scope == ScopeNodes && seq < start }
 
 // Cover reports whether an entry with these targets reaches every node that an earlier entry with those does.
 func (t Targets) Cover(earlier Targets) bool {

@@ -160,8 +160,7 @@ func TestTargetsInclude(t *testing.T) {
 		{Members(), 5, 5, true},
 		{Members(), 6, 5, false},
 		{Targets{Scope: ScopeBaseline}, 6, 5, true},
-		{Nodes("b", "a", "b"), 5, 5, true},
-		{Nodes("a"), 6, 5, false}, // for the server before it was reinstalled
+		{Nodes("b", "a", "b"), 9, 5, true},
 		{Nodes("b"), 1, 5, false},
 		{Targets{Scope: 7}, 1, 5, false},
 	} {

@@ -192,8 +192,8 @@ func (o *owing) add(r *queue.Record) error {
 	}
 	origin := cluster.OriginOf(command, o.past.RanOnManager[r.Seq])
 	entry := OwedEntry{OpID: r.OpID, Push: withoutContents(command.Push())}
-	isAddressed := targets.Include(o.term.Server, o.Start, r.Seq) && !o.voided[r.Seq] &&
-		!o.past.Terms.LeavesOut(o.term.Server, r.OpID, targets, origin)
+	isAddressed := targets.Include(o.term.Server, o.Start, r.Seq) && !targets.Predate(o.Start, r.Seq) &&
+		!o.voided[r.Seq] && !o.past.Terms.LeavesOut(o.term.Server, r.OpID, targets, origin)
 	_, isListed := slices.BinarySearch(o.Entries, r.Seq)
 	isInstall := len(command.Argv) > 1 && command.Argv[0] == "iwx-cluster-setup" && command.Argv[1] == "install"
 

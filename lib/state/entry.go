@@ -101,7 +101,7 @@ func (s *Store) NotInherited(ctx context.Context, id string, start uint64, each 
 	}
 	return s.Entries(ctx, EntryFilter{Kind: queue.KindCommand, Matches: func(r *queue.Record) bool {
 		targets, err := queue.DecodeTargets(r.Targets)
-		if terms.ManagerIn(r.Epoch) == id {
+		if terms.ManagerIn(r.Epoch) == id || targets.Predate(start, r.Seq) {
 			return false
 		}
 		return err == nil && !void[r.Seq] && targets.Scope != queue.ScopeBaseline && targets.Include(id, start, r.Seq)
