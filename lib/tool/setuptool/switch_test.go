@@ -115,7 +115,7 @@ func TestPromoteBringsTheDefaults(t *testing.T) {
 	r := newRig(t)
 	r.standby(standby.State{Ended: r.nodes.read()})
 	r.stop()
-	const own = "[queue]\nhistory_days = 3\n"
+	const own = "[backup]\nkeep = 3\n" // a setting of the cluster
 	node, store, id := host.At(r.node), r.store(r.manager), r.identity().NodeID
 	recipient, err := standby.Key(node.StandbyKey).Recipient()
 	err = errors.Join(err, store.SetStandby(t.Context(), id), store.SetStandbyKey(t.Context(), id, recipient),
