@@ -177,7 +177,13 @@ func (s *Supervisor) exited(svc *service, r *run, err error) {
 	s.noteExit(svc, what, err)
 }
 
+// noteExit reports that a service has exited or has not started. A stale share, as in the first seconds after a takeover,
+// is no fault of the site. The server reports it as a condition of its storage, so only the site's log mentions it.
 func (s *Supervisor) noteExit(svc *service, what string, err error) {
+	if errors.Is(err, syscall.ESTALE) {
+		s.siteLog.write(s.Now(), svc.site.Domain, "iwx", exitText(svc, "is waiting for the shared storage", err))
+		return
+	}
 	kind := unit.Failing
 	if svc.Own != nil {
 		kind = unit.OfProgram + svc.Own.Name
