@@ -1,6 +1,7 @@
 package readings
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -98,7 +99,8 @@ func (a allowance) compareLists(path string, before, now []any) []string {
 		}
 		added = slices.Delete(added, i, i+1)
 	}
-	if slices.Contains(a.growing, path[strings.LastIndex(path, ".")+1:]) {
+	key := path[strings.LastIndex(path, ".")+1:]
+	if slices.Contains(a.growing, cmp.Or(key, textLines)) {
 		return found
 	}
 	for _, item := range added {

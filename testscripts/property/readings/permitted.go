@@ -14,6 +14,9 @@ type permission struct {
 	reason string
 }
 
+// textLines stands for the key of the lines of a verb that has no JSON.
+const textLines = "lines"
+
 // statuses are the verbs that report on servers.
 const statuses = "iwx-cluster-setup status, iwx-standby status, iwx-queue status, iwx-node status, iwx-node list, iwx-node show"
 
@@ -52,6 +55,8 @@ func permitted() []permission {
 			reason: "It also measures the disk usage again."},
 		{verbs: "iwx-dns export", text: `hostmaster\S+ \d+`,
 			reason: "A new manager raises the serial numbers, so that secondaries follow it."},
+		{verbs: "iwx-site log", grows: textLines,
+			reason: "Workers stop when their server reboots."},
 		{verbs: "iwx-mail log", grows: "messages",
 			reason: "iwx-mail check sends test messages."},
 	}
