@@ -46,6 +46,9 @@ type Account struct {
 	Keys     []string `json:"keys,omitempty"`     // SSH public keys
 	site.UserSettings
 
+	// MailGrants lists the domains of others that the account's sites may send as. Imports ignore it.
+	MailGrants []string `json:"mail_grants,omitempty"`
+
 	Sites         []Site              `json:"sites"` // the main one first
 	Databases     []site.Database     `json:"databases,omitempty"`
 	DatabaseUsers []site.DatabaseUser `json:"database_users,omitempty"`

@@ -126,6 +126,9 @@ func (a *Account) checkUser() error {
 	if err != nil {
 		return err
 	}
+	if a.MailGrants, err = site.ParseMailGrants(a.MailGrants); err != nil {
+		return fmt.Errorf("mail_grants: %w", err)
+	}
 	for i, line := range a.Keys {
 		key, err := site.ParseKey(strings.TrimSpace(line))
 		if err != nil {

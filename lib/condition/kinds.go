@@ -64,7 +64,7 @@ const (
 	KindMailProxy   = "mail proxy"   // the ports for the PROXY protocol are unprotected
 	KindHeldMail    = "held mail"    // messages are waiting for the administrator
 	KindLateMail    = "late mail"    // messages have been deferred for too long
-	KindMailGrant   = "mail grant"   // sites are not signed for the mail domain that they are in
+	KindMailGrant   = "mail grant"   // sites are not signed for the mail domain that they are in, or a grant has lost its user
 	KindSmartHost   = "smart host"   // the smart host does not accept mail
 )
 

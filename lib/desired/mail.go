@@ -34,6 +34,7 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 		}
 	} else {
 		spec.Nodes, spec.FormerNodeAddr, spec.SiteHourly = c.senders(), c.ownAddress(), c.Config.Mail.SiteHourly
+		spec.SiteUIDs = c.siteUIDs()
 		spec.Expiry = mailitem.Expiry{Junk: c.Config.Mail.ExpireJunk, Trash: c.Config.Mail.ExpireTrash}
 		spec.AccountHourly, spec.SRSDomain = c.Config.Mail.AccountHourly, c.Config.Mail.SRSDomain
 		spec.CertifiedNodes = slices.DeleteFunc(c.senders(), func(p netip.Prefix) bool {
@@ -45,8 +46,7 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 	}
 
 	if c.Config.Mail.SendmailOnly {
-		first, last := c.Config.Site.UIDs()
-		spec.SendmailOnly = fmt.Sprintf("%d-%d", first, last)
+		spec.SendmailOnly = c.siteUIDs()
 	}
 
 	// Only local addresses may relay. The balancer's may not, since every client comes from it.
@@ -66,6 +66,12 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 	profile.add(converge.Make(mailitem.Kind, "mailboxes", spec))
 }
 
+// siteUIDs returns the range of the customers' UIDs, as FIRST-LAST.
+func (c *Cluster) siteUIDs() string {
+	first, last := c.Config.Site.UIDs()
+	return fmt.Sprintf("%d-%d", first, last)
+}
+
 // restrictsMail reports whether the manager's mail servers listen only on its cluster addresses, to make room for HAProxy.
 func (c *Cluster) restrictsMail() bool {
 	return c.Mail.Revision != "" && c.Balancing.Engine == "haproxy" && !c.Config.LB.SharePorts && len(c.Balancing.VIPs) > 0
@@ -73,8 +79,7 @@ func (c *Cluster) restrictsMail() bool {
 
 // mailProxy returns who may use the PROXY protocol at a server's mail ports; nil if none expects it.
 func (c *Cluster) mailProxy(id string, addr netip.Addr) *mailitem.Proxy {
-	first, last := c.Config.Site.UIDs()
-	p := &mailitem.Proxy{Addr: addr, Balancers: c.ownAddresses(), SiteUIDs: fmt.Sprintf("%d-%d", first, last)}
+	p := &mailitem.Proxy{Addr: addr, Balancers: c.ownAddresses(), SiteUIDs: c.siteUIDs()}
 	if c.Balancing.External {
 		p.Balancers = append(p.Balancers, c.Config.LB.TrustedProxies()...)
 	}

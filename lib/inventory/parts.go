@@ -119,6 +119,12 @@ func Parts() []Part {
 			Fields: []string{"archive.MailDomain Key"},
 		},
 		{
+			// A grant rests on who owns the domain here and now, so no copy, archive or snapshot brings one along.
+			Name: "mail grants", Covered: Dump | Delete,
+			Tables: []string{"mail_grant"},
+			Fields: []string{"archive.Account MailGrants"},
+		},
+		{
 			Name: Zone, Covered: described, ByDomain: true,
 			Tables: []string{"zone"},
 			Fields: []string{"archive.Account Zones", "dns.Zone Name Imported Kept Sets Shift", "dns.Set Name Type TTL Data Follows Except"},

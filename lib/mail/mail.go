@@ -3,10 +3,12 @@
 package mail
 
 import (
+	"cmp"
 	"crypto/x509"
 	"encoding/pem"
 	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -55,6 +57,12 @@ func (a *Address) Targets() []string {
 	return a.Forward
 }
 
+// Discards reports whether the account's incoming mail is not stored. A suspended account forwards nothing, so it stores
+// what it would have forwarded.
+func (a *Address) Discards() bool {
+	return a.Discard && (!a.Suspended || len(a.Forward) == 0)
+}
+
 // SetTargets replaces the result of Targets. An alias needs at least one.
 func (a *Address) SetTargets(list []string) {
 	if a.IsAlias() {
@@ -98,8 +106,15 @@ type Directory struct {
 	// SuspendedUsers has the customer of each domain whose whole account is suspended. Only the manager has it.
 	SuspendedUsers map[string]string `json:"-"`
 
-	Owners map[string]string   `json:"-"` // the user of each site name and mail domain that has one; only the manager has them
-	Grants map[string][]string `json:"-"` // further domains or "*" by user, which each server reads from its Postfix
+	Owners map[string]string `json:"-"` // the user of each site name and mail domain that has one; only the manager has them
+
+	Grants        map[string][]string `json:"grants,omitempty"` // the domains of others that each user may send as
+	PostfixGrants map[string][]string `json:"-"`                // likewise, or "*"; each server reads them from its main.cf
+
+	// FormerUsers has the users of deleted sites by UID, and ReusedUsers the names that have passed from a deleted account
+	// to a new one. Only the manager has them.
+	FormerUsers map[uint32]string `json:"-"`
+	ReusedUsers []string          `json:"-"`
 
 	// ReplacesSenders says that the manager replaces an envelope sender that a site may not use, so sendmail(1) need not
 	// refuse it. Version 0.1 does not.
@@ -133,6 +148,26 @@ type Site struct {
 	Hourly int    `json:"hourly,omitempty"` // to how many recipients they can send in an hour; 0: mail.site_hourly, -1: any number
 
 	Others []string `json:"others,omitempty"` // the domains of the user's other sites
+
+	// Only the manager has the rest.
+	Suspended bool `json:"-"` // All sites of the user are.
+
+	// Since is the Unix time at which the user's oldest site was created, if a deleted site had the same UID, and otherwise
+	// 0. Earlier mail from the UID is that site's, which may have been another customer's.
+	Since int64 `json:"-"`
+}
+
+// SiteOf returns the site with a UID, which is given in decimal, or nil.
+func (d *Directory) SiteOf(uid string) *Site {
+	number, err := strconv.ParseUint(uid, 10, 32)
+	if err != nil {
+		return nil
+	}
+	i, found := slices.BinarySearchFunc(d.Sites, uint32(number), func(s Site, uid uint32) int { return cmp.Compare(s.UID, uid) })
+	if !found {
+		return nil
+	}
+	return &d.Sites[i]
 }
 
 // Load is how much of a server's limit on connections is in use.

@@ -87,6 +87,8 @@ var contents = [...]content{
 	{table: "site_uid", carried: "id last"},
 	{table: "former_uid", carried: "uid"},
 	{table: "former_site", carried: "user domain since seq site certificate zones"},
+	{table: "reused_user", carried: "user"},
+	{table: "mail_grant", carried: "user domain owner"},
 	{table: "former_part", carried: "user domain source sites content"},
 	{table: "domain_owner", carried: "name user"},
 	{table: "database_pause", carried: "user pause"},

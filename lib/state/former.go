@@ -68,6 +68,11 @@ func (t *tx) succeedFormerSite(s *site.Site, revived bool) error {
 	if err := t.separateTraffic(s); err != nil {
 		return err
 	}
+	if !revived {
+		if err := t.recordReusedUser(s.User, s.Domain); err != nil {
+			return err
+		}
+	}
 	// From now on, the site decides whether the account's mail is suspended.
 	if err := t.exec(touchMail+` WHERE ? IN (`+suspendedWithoutSites+`)`, s.User); err != nil {
 		return err

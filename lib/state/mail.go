@@ -76,26 +76,6 @@ func (t *tx) mailCertificates() (map[string]string, error) {
 	return digests, err
 }
 
-// mailSenders returns the names of each site, its domain first, by its user. Each change of them raises the revision
-// of the mail, by triggers.
-func (t *tx) mailSenders() (map[string][]string, error) {
-	return groups(t, `SELECT user, name FROM site_name JOIN site USING (domain) ORDER BY name <> domain, name`)
-}
-
-// mailSites returns the first site of each user whose programs can run.
-func (t *tx) mailSites() ([]mail.Site, error) {
-	others, err := groups(t, `SELECT first, domain FROM site JOIN (SELECT uid, min(domain) AS first FROM site GROUP BY uid) USING (uid)
-		WHERE domain <> first ORDER BY domain`)
-	if err != nil {
-		return nil, err
-	}
-	sites, err := all(t, func(s *mail.Site) []any { return []any{&s.Domain, &s.UID, &s.Hourly} }, `SELECT min(domain), uid, coalesce(json_extract(spec, '$.mail_hourly'), 0) FROM site GROUP BY uid ORDER BY uid`)
-	for i := range sites {
-		sites[i].Others = others[sites[i].Domain]
-	}
-	return sites, err
-}
-
 // Mail returns the cluster's mail directory as the servers get it: domains, addresses, senders, DKIM keys and
 // certificates.
 func (s *Store) Mail(ctx context.Context) (*mail.Directory, error) {
@@ -140,10 +120,7 @@ func (s *Store) MailAsEntered(ctx context.Context) (*mail.Directory, error) {
 		if d.SuspendedUsers, err = t.suspendedDomains(slices.Concat(d.Domains, d.SendOnly)); err != nil {
 			return nil, err
 		}
-		if d.Senders, err = t.mailSenders(); err != nil {
-			return nil, err
-		}
-		if d.Sites, err = t.mailSites(); err != nil {
+		if err := t.addMailSites(d); err != nil {
 			return nil, err
 		}
 		if d.Keys, err = pairs[string, string](t, `SELECT name, dkim FROM mail_domain WHERE dkim <> ''`); err != nil {
@@ -273,9 +250,19 @@ func (t *tx) putMailDomain(domain, key string, sendOnly, derive bool) error {
 		derived = derived OR ? OR send_only <> excluded.send_only`, domain, key, sendOnly, derive)
 }
 
-// DeleteMailDomain deletes a domain with its addresses. Repeating it is safe.
+// DeleteMailDomain deletes a domain with its addresses and grants. Repeating it is safe.
 func (s *Store) DeleteMailDomain(ctx context.Context, domain string) error {
-	return s.changeMail(ctx, func(t *tx) error { return t.deleteMail(domain) })
+	return s.changeMail(ctx, func(t *tx) error {
+		if err := t.deleteMail(domain); err != nil {
+			return err
+		}
+		// The domain may return for somebody else, even if it has no owner.
+		if err := t.exec(`DELETE FROM mail_grant WHERE domain = ?`, domain); err != nil {
+			return err
+		}
+		_, err := t.endMailGrants()
+		return err
+	})
 }
 
 // deleteMail deletes an address, or a domain with its addresses.

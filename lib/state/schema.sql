@@ -1,4 +1,4 @@
--- Schema 39, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 40, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -290,6 +290,13 @@ BEGIN UPDATE zones_revision SET revision = revision + 1; END;
 CREATE TRIGGER mail_domain_deleted AFTER DELETE ON mail_domain
 BEGIN UPDATE zones_revision SET revision = revision + 1; END;
 
+CREATE TABLE mail_grant (
+    user TEXT NOT NULL,
+    domain TEXT NOT NULL,
+    owner TEXT NOT NULL,
+    PRIMARY KEY (user, domain)
+) STRICT;
+
 CREATE TABLE mail_lost (
     id INTEGER PRIMARY KEY CHECK (id = 1),
     at INTEGER NOT NULL
@@ -402,6 +409,10 @@ CREATE TABLE reload (
     PRIMARY KEY (kind, name)
 ) STRICT, WITHOUT ROWID;
 
+CREATE TABLE reused_user (
+    user TEXT PRIMARY KEY
+) STRICT;
+
 CREATE TABLE roll (
     seq INTEGER PRIMARY KEY
 ) STRICT;
@@ -441,6 +452,10 @@ CREATE INDEX site_login_limit ON site (domain)
 WHERE coalesce(json_extract(spec, '$.login_limit'), json_extract(spec, '$.shield')) IS NOT NULL;
 CREATE INDEX site_query_timeout ON site (domain) WHERE json_extract(spec, '$.query_timeout') > 0;
 CREATE INDEX site_seq ON site (seq);
+CREATE TRIGGER site_stopped_mail AFTER UPDATE OF spec ON site
+WHEN json_extract(old.spec, '$.suspended') IS NOT json_extract(new.spec, '$.suspended')
+    OR json_extract(old.spec, '$.gone') IS NOT json_extract(new.spec, '$.gone')
+BEGIN UPDATE mail_revision SET revision = hex(randomblob(8)); END;
 CREATE TRIGGER site_suspended_mail AFTER UPDATE OF spec ON site
 WHEN json_extract(old.spec, '$.account_suspended') IS NOT json_extract(new.spec, '$.account_suspended')
 BEGIN UPDATE mail_revision SET revision = hex(randomblob(8)); END;

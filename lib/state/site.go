@@ -217,6 +217,9 @@ type SiteChange struct {
 	// another account although a site has taken their domain.
 	SetAside, Returned, Withheld []Holding
 
+	MailGrants  map[string][]string // the domains that these users may send as from now on
+	EndedGrants []MailGrant         // ChangeSites reports here which ones have ended with their account or their domain's owner
+
 	// What changes in an account besides its sites.
 	Zones            []dns.Zone
 	MailDomains      []mail.HostedDomain
@@ -230,7 +233,7 @@ type SiteChange struct {
 
 // ChangesMail reports whether the change has anything for the mail servers.
 func (c *SiteChange) ChangesMail() bool {
-	return len(c.MailDomains)+len(c.Addresses)+len(c.ChangedAddresses)+len(c.DeletedMail) > 0
+	return len(c.MailDomains)+len(c.Addresses)+len(c.ChangedAddresses)+len(c.DeletedMail)+len(c.MailGrants) > 0
 }
 
 // Spec returns the site with a domain, or nil if the change has none.
@@ -292,6 +295,12 @@ func (s *Store) ChangeSites(ctx context.Context, c *SiteChange) (op queue.OpID, 
 			}
 		}
 		if err := handover.finish(); err != nil {
+			return err
+		}
+		if err := t.saveMailGrants(c.MailGrants); err != nil {
+			return err
+		}
+		if c.EndedGrants, err = t.endMailGrants(); err != nil {
 			return err
 		}
 		if c.LastUID != 0 {

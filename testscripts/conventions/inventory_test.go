@@ -17,7 +17,7 @@ import (
 // clusterTables are the tables of the state that hold nothing of any account.
 const clusterTables = `acme_account adopted_zone alert attempt backup balancing ban contact data_key drain epoch failover
 	fence former_manager former_uid held identity intent journal log mail_lost mail_revision
-	mail_smart_host node op policy profile profile_item reload roll settings silence site_uid snapshot standby
+	mail_smart_host node op policy profile profile_item reload reused_user roll settings silence site_uid snapshot standby
 	backlog ran_on_manager term
 	tail takeover token traffic_server transfer_key turn undo verdict verification vip void withdrawn
 	zones_revision`

@@ -260,6 +260,9 @@ func (r *reader) parts(v reflect.Value, tables []any, path string) {
 		if path == "zones" {
 			r.zone = name
 		}
+		if address, is := part.Addr().Interface().(*mail.Address); is {
+			t = r.takeInitialHash(address, t, path+"["+name+"].")
+		}
 		r.table(part, t, path+"["+name+"].")
 		if s, is := part.Addr().Interface().(*archive.Site); is && !present[name].IsValid() {
 			r.complete(s, t)

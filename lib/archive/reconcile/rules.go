@@ -139,6 +139,8 @@ func (p *Plan) resolve(f archive.Field, part, want reflect.Value, isNew bool) re
 			s.Closed = slices.Concat(s.Closed, lists.Filter(p.Private[name], func(pattern string) bool { return !slices.Contains(s.Closed, pattern) }))
 		}
 		is = reflect.ValueOf(s.Closed)
+	case "archive.Account.MailGrants": // Only the administrator's own file names a grant.
+		takes = p.Op == Apply
 	case "mail.Address.SendAs": // Another domain may be, or may have become, somebody else's.
 		if p.Op != Apply {
 			wanted = reflect.ValueOf(lists.Filter(wanted.Interface().([]string), func(a string) bool { return p.hasMailDomain(mail.Domain(a)) }))

@@ -286,6 +286,7 @@ func (h *history) run(r Request) (*archive.Account, []place) {
 		return s
 	}))
 	stored.Zones, stored.MailDomains, stored.Addresses = p.After.Zones, p.After.MailDomains, p.After.Addresses
+	stored.MailGrants = p.After.MailGrants
 	lost := differences(after, flatten(stored))
 	h.require(lost == nil, "not stored", lost)
 	r.Have = stored
@@ -340,7 +341,9 @@ func (h *history) refresh() {
 // move exports the account, deletes it, and imports it.
 func (h *history) move() {
 	after, _ := h.run(Request{Op: Import, Have: archive.Describe(h.live.User, nil), Want: h.live})
-	lost := differences(flatten(h.live), flatten(after))
+	expected := h.live.Copy()
+	expected.MailGrants = nil // They never leave the cluster.
+	lost := differences(flatten(expected), flatten(after))
 	h.require(lost == nil, "lost in the move", lost)
 	h.live = after
 }
@@ -367,7 +370,9 @@ func (h *history) deleteAndRestore() {
 		without = archive.Describe(h.live.User, nil)
 	}
 	after, _ := h.run(Request{Op: Restore, Have: without, Want: h.live})
-	lost := differences(flatten(h.live), flatten(after))
+	expected := h.live.Copy()
+	expected.MailGrants = without.MailGrants // They end with the last site.
+	lost := differences(flatten(expected), flatten(after))
 	h.require(lost == nil, "not restored", lost)
 }
 

@@ -26,7 +26,8 @@ type Spec struct {
 
 	Alerts []string `json:"alerts,omitempty"` // addresses to which this node reports a silent manager
 
-	SiteHourly int `json:"site_hourly,omitempty"` // conf.Mail.SiteHourly, on the manager
+	SiteHourly int    `json:"site_hourly,omitempty"` // conf.Mail.SiteHourly, on the manager
+	SiteUIDs   string `json:"site_uids,omitempty"`   // the customers' range, "20000-29999", on the manager
 
 	Expiry Expiry `json:"expiry,omitzero"` // on the manager
 

@@ -68,7 +68,8 @@ func FilterConf(p Places, s *Spec) map[string]string {
 		fmt.Fprintf(&nodes, "%q, ", node)
 	}
 	return map[string]string{
-		"rspamd.lua": head + "-- Put your own Lua rules in rspamd.local.lua.\n" + fmt.Sprintf("local senders, counts, sent, no_reply = %q, %q, %q, %q\n", p.senders(), p.Counts, p.sent(), noReply) +
+		"rspamd.lua": head + "-- Put your own Lua rules in rspamd.local.lua.\n" +
+			fmt.Sprintf("local senders, counts, sent, permits, no_reply = %q, %q, %q, %q, %q\n", p.senders(), p.Counts, p.sent(), p.permits(), noReply) +
 			policyRules + routeRules + classifierRules, // Lua skips a first line with #
 
 		"dkim_signing.conf": head + "sign_condition = \"return function(task) return iwx_signature(task) end\";\n",
@@ -161,7 +162,8 @@ func (p Places) removeFilter() (found bool, err error) {
 			return found, err
 		}
 	}
-	return found, errors.Join(os.RemoveAll(filepath.Dir(p.Key(""))), os.RemoveAll(p.Counts), os.RemoveAll(p.sent()), p.giveUpTraining())
+	return found, errors.Join(os.RemoveAll(filepath.Dir(p.Key(""))), os.RemoveAll(p.Counts), os.RemoveAll(p.sent()),
+		os.RemoveAll(p.permits()), p.giveUpTraining())
 }
 
 // writeKeys writes the keys, which rspamd reads when it signs.

@@ -16,13 +16,23 @@ import (
 	"iwx/lib/sys/lists"
 )
 
-// A site may send as the domains of its account, and as those that the administrator has granted to its user in
-// Postfix's local_login_sender_maps. policy.lua enforces that.
+// A site may send as the domains of its account, and as those that the administrator has granted to it: with
+// iwx-account grant, or in Postfix's local_login_sender_maps. policy.lua enforces that.
 
 // listEntry matches an entry of a list in main.cf, where braces protect commas and spaces.
 var listEntry = input.Pattern(`(?:[^\s,{}]|\{(?:[^{}]|\{(?:[^{}]|\{[^{}]*\})*\})*\})+`)
 
-// readGrants returns mail.Directory.Grants for users, which are separated by spaces, and a record for grantsChanged.
+// noUser is a name that no user can have. What a table grants to it is a rule for everybody.
+const noUser = "-"
+
+// grantees returns the users to look up in main.cf, separated by spaces. Not every kind of table can be listed.
+func grantees(d *mail.Directory) string {
+	users := slices.AppendSeq([]string{noUser}, maps.Keys(d.Senders))
+	users = slices.AppendSeq(users, maps.Values(d.FormerUsers))
+	return strings.Join(lists.Unique(users), " ")
+}
+
+// readGrants returns mail.Directory.PostfixGrants for users, which are separated by spaces, and a record for grantsChanged.
 func (s *server) readGrants(ctx context.Context, users string) (grants map[string][]string, record string) {
 	grants = map[string][]string{}
 	for _, table := range listEntry().FindAllString(s.senderMaps, -1) {
@@ -48,14 +58,35 @@ func (s *server) grantsChanged(ctx context.Context) bool {
 	return record != applied
 }
 
+// isStale reports whether main.cf has a grant for a user whose account is gone. It has only the name, so it stays stale
+// when another customer gets that.
+func (b *addressBook) isStale(user string) bool {
+	if b.PostfixGrants[user] == nil || slices.Equal(b.PostfixGrants[user], b.PostfixGrants[noUser]) {
+		return false
+	}
+	return b.Senders[user] == nil || slices.Contains(b.ReusedUsers, user)
+}
+
+// granted returns the domains that a user may send as besides its own; "*" stands for all.
+func (b *addressBook) granted(user string) []string {
+	if b.isStale(user) {
+		return b.Grants[user]
+	}
+	return slices.Concat(b.Grants[user], b.PostfixGrants[user])
+}
+
 func (b *addressBook) mayUse(user, domain string) bool {
-	return b.Owners[domain] == user || slices.Contains(b.Grants[user], domain) || slices.Contains(b.Grants[user], "*")
+	granted := b.granted(user)
+	return b.Owners[domain] == user || slices.Contains(granted, domain) || slices.Contains(granted, "*")
 }
 
 // addSiteRights adds the lines for from_site in policy.lua. A site's line ends with the default senders of its user.
 func (b *addressBook) addSiteRights(line func(...any), hourly int) {
 	for _, name := range slices.Sorted(maps.Keys(b.Owners)) {
 		line("owner", name, b.Owners[name])
+	}
+	for _, uid := range slices.Sorted(maps.Keys(b.FormerUsers)) {
+		line("former", uid, b.FormerUsers[uid])
 	}
 	users := map[string]string{}
 	for user, names := range b.Senders {
@@ -70,7 +101,13 @@ func (b *addressBook) addSiteRights(line func(...any), hourly int) {
 			return "postmaster@" + name
 		})
 		line("site", site.UID, site.Domain, max(cmp.Or(site.Hourly, hourly), 0), user, senders)
-		for _, domain := range b.Grants[user] {
+		if site.Suspended {
+			line("suspended", site.UID)
+		}
+		if site.Since != 0 {
+			line("since", site.UID, site.Since)
+		}
+		for _, domain := range b.granted(user) {
 			line("grant", user+"/"+domain)
 		}
 	}
@@ -91,10 +128,34 @@ func (b *addressBook) ungranted() string {
 	return text.String()
 }
 
+// staleGrants returns a line for each grant in main.cf that isStale.
+func (b *addressBook) staleGrants() string {
+	var text strings.Builder
+	for _, user := range slices.Sorted(maps.Keys(b.PostfixGrants)) {
+		if !b.isStale(user) {
+			continue
+		}
+		reason := "deleted"
+		if b.Senders[user] != nil {
+			reason = "now another account"
+		}
+		domains := lists.Filter(b.PostfixGrants[user], func(domain string) bool { return domain != user })
+		fmt.Fprintf(&text, "user %s (%s) for %s\n", user, reason, strings.Join(domains, " "))
+	}
+	return text.String()
+}
+
 func (p Places) ungranted() string { return filepath.Join(p.Rspamd, "iwx/ungranted") }
 
+func (p Places) staleGrants() string { return p.Table("stale-grants") }
+
 // Ungranted describes the sites that would need a grant to be signed for the mail domain that they are in.
-func Ungranted(root string) []string {
-	text, _ := atomicfile.ReadText(PlacesAt(root).ungranted())
+func Ungranted(root string) []string { return readLines(PlacesAt(root).ungranted()) }
+
+// StaleGrants describes the grants in main.cf whose user is gone. They grant nothing.
+func StaleGrants(root string) []string { return readLines(PlacesAt(root).staleGrants()) }
+
+func readLines(path string) []string {
+	text, _ := atomicfile.ReadText(path)
 	return strings.FieldsFunc(text, func(r rune) bool { return r == '\n' })
 }

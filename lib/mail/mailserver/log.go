@@ -30,7 +30,7 @@ const (
 // the state Passed for each such message, and the manager returns nothing: the caller gives those to Log afterwards.
 func Read(ctx context.Context, root string, node bool, r weblog.Request, now time.Time) (*weblog.Page, error) {
 	switch r.Mail {
-	case CountQueued, ReleaseQueued, DiscardQueued: // the answer is one Count
+	case CountQueued, ReleaseQueued, DiscardQueued, HoldQueued: // the answer is one Count
 		count, err := Act(ctx, root, r.Mail, r.Address)
 		if err != nil {
 			return nil, err

@@ -93,6 +93,8 @@ func (s *server) sendersFile(d *mail.Directory, sieve, postfix uint32) string {
 	line("option selector", mail.Selector)
 	line("option sieve", sieve)
 	line("option postfix", postfix)
+	line("option uids", s.spec.SiteUIDs)
+	line("option hostname", s.Hostname)
 	if s.dovecot.SRS {
 		domain, _ := srsDomains(d, s.spec.SRSDomain, s.Hostname)
 		line("option srs", domain)
@@ -130,7 +132,7 @@ func (s *server) sendersFile(d *mail.Directory, sieve, postfix uint32) string {
 		if a.Suspended {
 			state = "suspended"
 		}
-		if a.Discard {
+		if a.Discards() {
 			line("discards", a.Name)
 		}
 		line("account", a.Name, max(limit, 0), state)

@@ -1,5 +1,6 @@
 -- These rules decide who has sent a message, whether it is signed, and whether it has to wait. They give Postfix its
--- orders in header lines, for milter_header_checks. The variables senders, counts, sent and no_reply are set above.
+-- orders in header lines, for milter_header_checks. The variables senders, counts, sent, permits and no_reply
+-- are set above.
 local util = require "rspamd_util"
 local log = require "rspamd_logger"
 local rspamd_ip = require "rspamd_ip"
@@ -7,6 +8,7 @@ local hash = require "rspamd_cryptobox_hash"
 local regexp = require "rspamd_regexp"
 local hour = 3600 -- seconds
 local week = 7 * 24 * hour -- longer than Postfix retries a delivery
+local grace = 120 -- seconds within which the file of senders learns of a new site
 local batch = 50 -- recipients that Postfix sends at once: its default_destination_recipient_limit
 
 -- directory returns the file of senders as tables: directory().account["ann@example.org"] is the rest of the line that
@@ -17,7 +19,7 @@ local function directory()
   local first = file:read("*l")
   if first ~= version then
     local tables = { option = {}, server = {}, key = {}, site = {}, account = {}, address = {}, domain = {}, list = {}, inbox = {},
-      targets = {}, owner = {}, grant = {}, discards = {} }
+      targets = {}, owner = {}, grant = {}, discards = {}, suspended = {}, since = {}, former = {} }
     for line in file:lines() do
       local kind, name, rest = line:match("^(%S+) (%S+) ?(.*)")
       tables[kind][name] = rest
@@ -46,10 +48,11 @@ local function received(task, postfix, n)
     if uid and uid == postfix then -- it was requeued when this server became the manager
       return received(task, postfix, n + 1)
     end
-    return { uid = uid }
+    return { uid = uid, line = line }
   end
   local host, ip = client:match("^%((%S+) %[(%S-)%]")
-  return { helo = helo, host = host, ip = ip and ip:gsub("^IPv6:", ""), login = comments:match("%(Authenticated sender: (%S+)%)") }
+  return { helo = helo, host = host, ip = ip and ip:gsub("^IPv6:", ""), login = comments:match("%(Authenticated sender: (%S+)%)"),
+    line = line }
 end
 
 -- origin returns who has sent a message: a login, a uid, or the ip of a stranger whom a node has served. Anyone can write
@@ -220,6 +223,16 @@ local function foreign(task, d, login)
   end
 end
 
+-- hold_unless_released holds the mail of a sender that is suspended or deleted, unless the administrator has released this
+-- message already; see permit.go.
+local function hold_unless_released(task, sender, reason)
+  local receipt = hash.create_specific("sha256", ((sender.line or ""):gsub("[^0-9A-Za-z]", ""))):hex()
+  local _, permit = util.stat(permits .. "/" .. receipt)
+  if not permit then
+    order(task, "Hold", reason)
+  end
+end
+
 -- admit holds the mail of an account that is suspended or over its limit.
 local function admit(task, d, login)
   local limit, state = (d.account[login] or ""):match("(%d+) (%S+)")
@@ -232,13 +245,17 @@ local function admit(task, d, login)
   end
 end
 
-local function from_account(task, d, login, connected)
+local function from_account(task, d, sender)
+  local login = sender.login:lower()
   task:set_user(login)
   local other = foreign(task, d, login)
   if other then
     -- A node has accepted the message already, and could not return it to the null sender.
-    local returnable = connected or mailbox((task:get_from("smtp") or {})[1])
+    local returnable = sender.connected or mailbox((task:get_from("smtp") or {})[1])
     return order(task, returnable and "Refuse" or "Hold", login .. " may not send as " .. other:gsub("[^!-~]", "?"))
+  end
+  if not sender.connected and login:find("@") and not d.address[login] then -- It has waited on a node.
+    return hold_unless_released(task, sender, login .. " has been deleted")
   end
   local address, domain = author(task)
   if owns(d, login, address, domain) then
@@ -336,9 +353,10 @@ local function customer(d, name)
 end
 
 -- from_site limits a site's mail, replaces an envelope sender that it may not use, and signs what it may send.
-local function from_site(task, d, uid)
+local function from_site(task, d, submitter)
+  local uid = submitter.uid
   local site, limit, user, envelopes = d.site[uid]:match("(%S+) (%d+) (%S*)( .*)")
-  local reason = over_limit(task, uid, site, limit)
+  local reason = not d.suspended[uid] and over_limit(task, uid, site, limit)
   if reason then
     return task:set_pre_result({ action = "soft reject", message = reason, module = "iwx" })
   end
@@ -354,10 +372,39 @@ local function from_site(task, d, uid)
   if not usual and not may_use(sender_domain) then
     task:set_milter_reply({ change_from = envelopes:match("%S+") })
   end
+  if d.suspended[uid] then
+    return hold_unless_released(task, submitter, site .. " is suspended")
+  end
   local _, domain = author(task)
   if may_use(domain) then
     sign(task, usable_key(domain) or customer(d, domain) == user and usable_key(site))
   end
+end
+
+-- submitted returns the Unix time at which a program has submitted a message, or 0 if that is unknown.
+local function submitted(sender)
+  local date = sender.line:match(";%s*([^;(]-)%s*$") or sender.line:match(";%s*([^;(]-)%s*%([^;]*$")
+  return date and util.parse_smtp_date(date) or 0
+end
+
+-- is_customer reports whether a UID is a customer's. That does not depend on whether a site has it now.
+local function is_customer(d, uid)
+  local first, last = d.option.uids:match("(%d+)-(%d+)")
+  return d.site[uid] ~= nil or tonumber(uid) >= tonumber(first) and tonumber(uid) <= tonumber(last)
+end
+
+-- from_customer trusts a customer's UID only if the site that has it now had it when the message was submitted. Any other
+-- mail is not signed, and loses its envelope sender, which might pass SPF for somebody else's domain.
+local function from_customer(task, d, sender)
+  local uid = sender.uid
+  if d.site[uid] and (not d.since[uid] or submitted(sender) >= tonumber(d.since[uid])) then
+    return from_site(task, d, sender)
+  end
+  if not d.former[uid] and math.abs(os.time() - submitted(sender)) < grace then
+    return task:set_pre_result({ action = "soft reject", message = "no site has UID " .. uid .. " yet", module = "iwx" })
+  end
+  task:set_milter_reply({ change_from = "postmaster@" .. d.option.hostname })
+  hold_unless_released(task, sender, d.former[uid] and "its site (UID " .. uid .. ") has been deleted" or "no site has UID " .. uid)
 end
 
 -- from_system handles root and the daemons, which may use any address.
@@ -395,13 +442,13 @@ local function identify(task)
     task:get_mempool():set_variable("iwx_own", "yes")
   end
   if sender.login then
-    from_account(task, d, sender.login:lower(), sender.connected)
+    from_account(task, d, sender)
   elseif sender.uid == d.option.sieve and task:has_header("X-Sieve") then
     from_sieve(task, d)
   elseif sender.uid then
     task:set_user("uid " .. sender.uid)
-    if d.site[sender.uid] then
-      from_site(task, d, sender.uid)
+    if is_customer(d, sender.uid) then
+      from_customer(task, d, sender)
     else
       from_system(task, d, true)
     end

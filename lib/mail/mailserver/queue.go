@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	netmail "net/mail"
 	"net/netip"
 	"os/user"
 	"slices"
@@ -26,14 +27,10 @@ type Waiting struct {
 	Reason string    `json:"reason,omitempty"` // why it is held, or why the last attempt failed; "" before the first one
 	Held   bool      `json:"held,omitempty"`   // it is not tried until it is released
 	Owner  string    `json:"owner,omitempty"`  // the account or UID that sent it; "" for inbound mail
-}
 
-// Spam selects held spam, in the place of an owner.
-const Spam = "spam"
-
-// Matches reports whether a selector means this message. A selector is an Owner, Spam, or "#" and a queue ID.
-func (w *Waiting) Matches(selector string) bool {
-	return selector == w.Owner || selector == "#"+w.ID || selector == Spam && w.Held && w.Reason == heldSpam
+	// These come from the Received line that names the owner. Servers of an earlier version leave them out.
+	Submitted time.Time `json:"submitted,omitzero"`
+	Receipt   string    `json:"receipt,omitempty"` // see Permit
 }
 
 // Queue returns the messages that wait on the server below root, oldest first, without what describe adds.
@@ -75,7 +72,8 @@ func (p Places) describe(ctx context.Context, list []Waiting) error {
 	for i := range list {
 		w, h := &list[i], heads[list[i].ID]
 		alias, forwarded := forwardedAlias(w.To)
-		if w.Owner = h.owner; forwarded {
+		w.Owner, w.Submitted, w.Receipt = h.owner, h.submitted, h.receipt
+		if forwarded {
 			w.To = alias
 		}
 		switch {
@@ -98,6 +96,16 @@ type queuedHead struct {
 	spam  bool
 
 	redirected bool // by Sieve
+
+	submitted time.Time
+	receipt   string
+}
+
+// setOwner records the owner that a Received line names.
+func (h *queuedHead) setOwner(owner, received string) {
+	h.owner, h.receipt = owner, receipt(received)
+	date := received[strings.LastIndexByte(received, ';')+1:]
+	h.submitted, _ = netmail.ParseDate(strings.TrimSpace(date)) // Without it, the time of arrival counts.
 }
 
 var (
@@ -164,9 +172,9 @@ func parseHead(text, trusted string) (h queuedHead) {
 			again := first && strings.HasPrefix(value, "from "+forwardDomain+" ")
 			following, first = false, false
 			if m := sentByUser().FindStringSubmatch(line); m != nil {
-				h.owner = m[1]
+				h.setOwner(m[1], value)
 			} else if m := sentByAccount().FindStringSubmatch(line); m != nil {
-				h.owner = strings.ToLower(m[1])
+				h.setOwner(strings.ToLower(m[1]), value)
 			} else if m := sentByClient().FindStringSubmatch(line); m != nil && hops == 0 {
 				following = slices.ContainsFunc(strings.Fields(trusted), func(network string) bool { return inNetwork(m[1], network) })
 				if !again { // The second pass comes on top of the hop from a node.
@@ -191,7 +199,7 @@ func inNetwork(address, network string) bool {
 	return prefix.Contains(addr)
 }
 
-// The actions of Act. All but the last are also kinds of requests for Read.
+// The actions of Act. They are also kinds of requests for Read.
 const (
 	CountQueued   = "count"
 	ReleaseQueued = "release"
@@ -206,8 +214,8 @@ type Count struct {
 	Owner      string `json:"owner,omitempty"` // Waiting.Owner of the last of them
 }
 
-// Act applies an action to the messages on this server that match a selector. Released messages are tried at once;
-// releasing the mail of an owner leaves spam on hold.
+// Act applies an action to the messages on this server that match a selector, or one of several that are separated
+// by spaces. Released messages are tried at once; releasing the mail of an owner leaves spam on hold.
 func Act(ctx context.Context, root, action, selector string) (count Count, err error) {
 	p := PlacesAt(root)
 	list, err := Queue(ctx, root)
@@ -218,11 +226,12 @@ func Act(ctx context.Context, root, action, selector string) (count Count, err e
 		return count, err
 	}
 	var ids []string
+	selectors := strings.Fields(selector)
 	for i := range list {
 		if action == ReleaseQueued && selector == list[i].Owner && list[i].Matches(Spam) {
 			continue // An account's filter may have redirected it.
 		}
-		if list[i].Matches(selector) {
+		if list[i].matchesAny(selectors) {
 			ids, count.Owner = append(ids, list[i].ID), list[i].Owner
 		}
 	}

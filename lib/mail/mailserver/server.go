@@ -135,6 +135,12 @@ func (p Places) backdate() error {
 // being applied.
 func (p Places) applied() string { return filepath.Join(p.Dovecot, "iwx/applied") }
 
+// IsApplied reports whether the mail server below root has been given an item.
+func IsApplied(root string, item converge.Item) bool {
+	digest, _ := atomicfile.ReadText(PlacesAt(root).applied())
+	return digest == item.Digest()
+}
+
 func (p Places) config() string { return filepath.Join(p.Dovecot, "dovecot.conf") }
 
 // changes returns the arguments of postconf that change main.cf and master.cf to what they should be.

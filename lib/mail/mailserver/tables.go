@@ -100,7 +100,7 @@ func (b *addressBook) split(list []string) (inside, outside []string) {
 
 // targets splits the targets of an alias, or the forwards of an account. A suspended account forwards nothing.
 func (b *addressBook) targets(a *mail.Address) (inside, outside []string) {
-	if a.Suspended {
+	if a.Suspended && !a.IsAlias() {
 		return nil, nil
 	}
 	return b.split(a.Targets())
@@ -156,7 +156,7 @@ func (t tables) addRoutes(b *addressBook, s *Spec) {
 	for i := range b.Addresses {
 		switch a := &b.Addresses[i]; {
 		case !b.receives[mail.Domain(a.Name)]:
-		case a.Discard:
+		case a.Discards():
 			t.add("transport", a.Name, "discard:the account discards its mail")
 		default:
 			t.add("transport", a.Name, ":")
@@ -179,7 +179,7 @@ func (t tables) addAddresses(b *addressBook, srs bool) {
 		}
 		inside, outside := b.targets(a)
 		// Dovecot is not asked whether these have room. Forwards continue while the copy for a full mailbox waits.
-		if (a.Quota == 0 || a.Discard || len(inside)+len(outside) > 0) && !strings.HasPrefix(a.Name, "@") {
+		if (a.Quota == 0 || a.Discard || len(a.Targets()) > 0) && !strings.HasPrefix(a.Name, "@") {
 			t.add("unlimited", a.Name, "OK")
 		}
 		if len(outside) > 0 {
@@ -237,15 +237,16 @@ func (t tables) addSites(b *addressBook, spec *Spec) {
 				t.add("senders", php, "postmaster@"+b.enclosing(name))
 			}
 		}
+		allowed := slices.Concat(names, b.granted(user))
 		switch {
 		// Until the manager has replaced a sender, bounces go to it. That would be a way around mail.sendmail_only.
 		case b.ReplacesSenders && spec.SendmailOnly == "":
 			t.add(logins, user, "*")
-		case b.Grants[user] != nil: // The administrator's table decides.
-		case hasWildcard(names): // the table cannot hold patterns
+		case b.PostfixGrants[user] != nil && b.Grants[user] == nil && !b.isStale(user): // The administrator's table decides.
+		case hasWildcard(allowed): // the table cannot hold patterns
 			t.add(logins, user, "*")
 		default:
-			t.add(logins, user, user, "@"+strings.Join(names, " @"))
+			t.add(logins, user, user, "@"+strings.Join(allowed, " @"))
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -34,7 +33,10 @@ func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
 		}
 	}
 	var grants string
-	d.Grants, grants = s.readGrants(ctx, strings.Join(slices.Sorted(maps.Keys(d.Senders)), " "))
+	d.PostfixGrants, grants = s.readGrants(ctx, grantees(d))
+	if err := writeIfChanged(s.staleGrants(), newAddressBook(d).staleGrants(), 0o600); err != nil {
+		return err
+	}
 	if err := errors.Join(s.writeEndpoints(), writeIfChanged(s.Table("grants"), grants, 0o600)); err != nil {
 		return err
 	}

@@ -40,8 +40,13 @@ func Read(ctx context.Context, server *local.Server, users ...string) (*Catalog,
 		return nil, err
 	}
 	c.Sites = lists.Group(state.PresentSites(rows), func(s *site.Site) string { return s.User })
+	grants, err := server.Store.MailGrants(ctx)
+	if err != nil {
+		return nil, err
+	}
 	for user, list := range c.Sites {
 		c.Accounts[user] = archive.Describe(user, list)
+		c.Accounts[user].MailGrants = grants[user]
 	}
 	return c, c.addDomains(ctx)
 }

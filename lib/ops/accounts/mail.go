@@ -2,6 +2,7 @@ package accounts
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"iwx/lib/archive/reconcile"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
+	mailops "iwx/lib/ops/mail"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/sys/atomicfile"
@@ -49,8 +51,9 @@ func (x *Executor) addMail() (err error) {
 		}
 		ch.DeletedMail = slices.Concat(ch.DeletedMail, addresses(a, reconcile.Delete), a.Names(reconcile.Delete, reconcile.MailDomain))
 	}
-	if !ch.ChangesMail() {
-		return nil
+	changesAddresses := ch.ChangesMail()
+	if err := x.addGrants(); err != nil || !changesAddresses {
+		return err
 	}
 	domains, present, err := x.Store.HostedMail(x.ctx)
 	if err == nil && x.accounts[0].Op == reconcile.Apply {
@@ -66,6 +69,57 @@ func (x *Executor) addMail() (err error) {
 		return fault.Hint(err, "%s", strings.TrimPrefix(fault.HintOf(err)+"\nor leave the mail out: --no-mail", "\nor "))
 	}
 	return err
+}
+
+// addGrants puts the accounts' mail grants into the change. It names the owner of each new one, since the domain may
+// have changed hands since the file was written.
+func (x *Executor) addGrants() error {
+	change := x.Sites.Change
+	changing := lists.Filter(x.accounts, func(a *plan.Account) bool { return !slices.Equal(a.Have.MailGrants, a.After.MailGrants) })
+	if changing == nil {
+		return nil
+	}
+	owners, err := x.Store.Owners(x.ctx)
+	if err != nil {
+		return err
+	}
+	change.MailGrants = map[string][]string{}
+	for _, a := range changing {
+		user := a.After.User
+		change.MailGrants[user] = a.After.MailGrants
+		for _, domain := range a.After.MailGrants {
+			owner := owners.Of(domain).User
+			if owner != "" && owner != user && !slices.Contains(a.Have.MailGrants, domain) {
+				warning := fmt.Sprintf("account %s gets a grant to send as %s, which belongs to account %s", user, domain, owner)
+				change.Warnings = append(change.Warnings, warning)
+			}
+		}
+	}
+	return nil
+}
+
+// holdSuspended holds the queued mail of the accounts and sites that the plans have suspended.
+func (x *Executor) holdSuspended() {
+	var senders mailops.Senders
+	for _, a := range x.accounts {
+		if a.Op != reconcile.Apply || len(a.Before) == 0 {
+			continue
+		}
+		whole := a.After.AccountSuspended && !a.Have.AccountSuspended
+		newlySuspended := func(now archive.Site) bool {
+			before := a.Have.Site(now.Domain)
+			return now.Suspended && before != nil && !before.Suspended
+		}
+		if whole || slices.ContainsFunc(a.After.Sites, newlySuspended) {
+			senders.UIDs = append(senders.UIDs, a.Before[0].UID)
+		}
+		if whole {
+			senders.Domains = append(senders.Domains, lists.Map(a.Have.MailDomains, func(d archive.MailDomain) string { return d.Name })...)
+		}
+	}
+	if senders.UIDs != nil {
+		mailops.HoldQueued(x.ctx, x.Server, senders)
+	}
 }
 
 // checkTargets fails if the change would make mail bounce or loop, or let a mailbox send as another customer.
@@ -139,6 +193,7 @@ func (x *Executor) clearMailboxes() (settle func(), err error) {
 
 // serveMail has the manager's mail server load the change, and ends the sessions whose logins no longer work.
 func (x *Executor) serveMail() error {
+	defer x.holdSuspended()
 	var closed, held []string
 	changed := x.Sites.Change.ChangesMail()
 	for _, a := range x.accounts {

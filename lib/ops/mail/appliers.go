@@ -6,9 +6,11 @@ import (
 	"context"
 	"crypto/x509"
 	"encoding/pem"
+	"slices"
 	"time"
 
 	"iwx/lib/cluster/pki"
+	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/mail"
@@ -64,6 +66,15 @@ func identityOf(s *local.Server) (id mailserver.Identity, err error) {
 
 // Serve makes the manager's mail server use the present directory, and wakes the daemon for the nodes.
 func Serve(ctx context.Context, s *local.Server, now func() time.Time) error {
+	return serve(ctx, s, now, func(converge.Item) bool { return false })
+}
+
+// serveIfChanged is Serve, but leaves the mail server alone if it has the present directory already.
+func serveIfChanged(ctx context.Context, s *local.Server) error {
+	return serve(ctx, s, s.Now, func(item converge.Item) bool { return mailserver.IsApplied(s.Root, item) })
+}
+
+func serve(ctx context.Context, s *local.Server, now func() time.Time, skip func(converge.Item) bool) error {
 	defer s.Poke()
 	lock, err := daemon.WaitLock(ctx, s.ProfileLock, desired.LockWait, "applying this server's profile")
 	if err != nil {
@@ -78,7 +89,7 @@ func Serve(ctx context.Context, s *local.Server, now func() time.Time) error {
 	if err != nil {
 		return err
 	}
-	for _, item := range items {
+	for _, item := range slices.DeleteFunc(items, skip) {
 		if err := s.Store.Profile().Begin(ctx, item); err != nil {
 			return err
 		}

@@ -29,6 +29,10 @@ func Conditions(ctx context.Context, server *local.Server) ([]condition.Conditio
 		list = append(list, condition.Condition{Kind: condition.KindMailGrant, State: "missing", Advice: true,
 			Detail: "not signed: " + human.JoinAtMost(sites, 20) + "; see Grants in iwx-mail-server(7)"})
 	}
+	if grants := mailserver.StaleGrants(server.Root); len(grants) > 0 {
+		list = append(list, condition.Condition{Kind: condition.KindMailGrant, Item: "main.cf", State: "stale", Advice: true,
+			Detail: "ignored: " + human.JoinAtMost(grants, 20) + "; see Grants in iwx-mail-server(7)"})
+	}
 	backlog, err := mailserver.ReadBacklog(ctx, server.Root, filepath.Join(server.Run, "mail-backlog"), server.Now())
 	if err != nil {
 		return append(list, condition.Condition{Kind: condition.KindHeldMail, State: "unknown", Severity: condition.Unknown, Detail: fault.Message(err)}), nil

@@ -116,6 +116,9 @@ func (e *Export) describeDomains() error {
 		return e.owners == nil || belowSite(domain)
 	}
 	e.KeepDomains(included)
+	for _, domain := range whole.MailGrants {
+		e.Skip("the grant to send as %s is left out; to set it in the new cluster: iwx-account grant %s %[1]s", domain, e.User)
+	}
 	e.OtherDomains = slices.Compact(slices.Sorted(slices.Values(slices.DeleteFunc(e.Domains(), belowSite))))
 	holdings, err := e.server.Store.Holdings(e.ctx)
 	keys, keysErr := e.server.Store.ZoneKeys(e.ctx)

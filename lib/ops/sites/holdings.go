@@ -33,7 +33,10 @@ func (e *Editor) Save(ctx context.Context, ch *state.SiteChange) (queue.OpID, er
 	for _, held := range ch.Withheld {
 		e.Warnf("account %s keeps %s; to change that: iwx-account assign USER %s", held.User, held, held.Domain)
 	}
-	if MailDomains(ch.Returned) != nil {
+	for _, grant := range ch.EndedGrants {
+		e.Notef("revoked the grant of account %s to send as %s", grant.User, grant.Domain)
+	}
+	if MailDomains(ch.Returned) != nil || ch.EndedGrants != nil {
 		if err := ApplyMail(ctx, e.Server, nil); err != nil {
 			e.Warnf("%s", fault.Message(err))
 		}

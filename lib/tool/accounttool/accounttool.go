@@ -25,6 +25,7 @@ func Tool() cli.Tool {
 			"apply":   `iwx-account apply --dry-run ann.toml`,
 			"split":   `iwx-account split shop.example shop`,
 			"assign":  `iwx-account assign ann example.net`,
+			"grant":   `iwx-account grant agency company.example`,
 		},
 	}
 }
@@ -39,6 +40,8 @@ type grammar struct {
 	Apply   applyVerb   `cmd:"" help:"Create or change accounts to match their descriptions."`
 	Split   splitVerb   `cmd:"" help:"Move a site with its databases, mail and zones to a new account."`
 	Assign  assignVerb  `cmd:"" help:"Give an account the mail and the zone of a domain."`
+	Grant   grantVerb   `cmd:"" help:"Let an account's sites send signed mail as a domain that it does not own."`
+	Revoke  revokeVerb  `cmd:"" help:"Revoke an account's grant to send as a domain."`
 }
 
 // ProvideServer opens this server for verbs that take it, see cli.Tool.

@@ -80,6 +80,7 @@ func table(directory *mail.Directory) cli.Table[account] {
 		{Name: "dns_providers", Detail: true, Value: domains(inventory.Provider)},
 		{Name: "suspended_separately", Detail: true, Value: func(a account) any { return a.SuspendedParts(addresses(a)) }},
 		{Name: "home", Detail: true, Value: func(a account) any { return a.Dir }},
+		{Name: "mail_grants", Detail: true, Value: func(a account) any { return a.MailGrants }},
 	}}
 }
 

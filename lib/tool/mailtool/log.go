@@ -11,7 +11,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
-	"iwx/lib/nodestatus/logs"
+	mailops "iwx/lib/ops/mail"
 	"iwx/lib/site"
 	"iwx/lib/site/weblog"
 	"iwx/lib/sys/fault"
@@ -128,23 +128,9 @@ func ask[T any](c *cli.Context, m *mailboxes, request weblog.Request, limit time
 	if err := m.checkHasMail(); err != nil {
 		return nil, nil, err
 	}
-	request.Domain = "-" // for which earlier versions of iwx find nothing
-	r, err := logs.Open(c, m.Server, request)
+	lines, missing, err := mailops.Ask(c, m.Server, request, limit)
 	if err != nil {
 		return nil, nil, err
-	}
-	defer r.Close()
-	r.Failed = func(err error) error {
-		c.Warnf("%v", err)
-		missing = fault.New(fault.Unhealthy, "messages are missing")
-		return nil
-	}
-	lines, silent, err := r.Begin(limit)
-	if err != nil {
-		return nil, nil, err
-	}
-	if silent != nil {
-		missing = fault.Hint(fault.New(fault.Unhealthy, "%s: no response, so its messages are missing", strings.Join(silent, ", ")), "iwx-node status")
 	}
 	for _, line := range lines {
 		r := messageTrace[T]{server: line.Server}

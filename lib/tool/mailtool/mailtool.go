@@ -25,6 +25,7 @@ func Tool() cli.Tool {
 				iwx-mail domain add shop.example --send-only`,
 			"release": `iwx-mail release ann@example.org`,
 			"discard": `iwx-mail discard shop.example
+				iwx-mail discard 20017
 				iwx-mail discard --spam`,
 			"add": `iwx-mail add ann@example.org
 				iwx-mail add bob@example.org --quota 5G <password

@@ -4,19 +4,16 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
-	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
-	"iwx/lib/site"
 	"iwx/lib/site/weblog"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
-	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 type queueVerb struct {
@@ -30,7 +27,6 @@ func (v *queueVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	owner := m.ownerNames()
 	type row = messageTrace[mailserver.Waiting]
 	reason := func(r row) any {
 		if r.is.Held {
@@ -46,37 +42,8 @@ func (v *queueVerb) Run(c *cli.Context, m *mailboxes) error {
 		{Name: "reason", Value: reason, Wrap: true},
 		{Name: "id", Value: func(r row) any { return r.is.ID }, Detail: true},
 		{Name: "held", Value: func(r row) any { return r.is.Held }, Detail: true},
-		{Name: "owner", Value: func(r row) any { return owner(r.is.Owner) }, Detail: true},
+		{Name: "owner", Value: func(r row) any { return r.is.OwnerName(m.directory) }, Detail: true},
 	}}.Write(c, v.Output, list), missing)
-}
-
-// selection is how release and discard name queued messages.
-type selection struct {
-	askFlags
-	Spam   bool   `help:"Act on the spam that was held back from forwarding."`
-	Sender string `arg:"" optional:"" complete:"account" help:"An account, a site's domain, or a message ID."`
-}
-
-var queueID = input.Pattern(`^[0-9A-Za-z]{6,}$`)
-
-// selector returns the selector for mailserver.Act. An account may have been deleted already.
-func (s *selection) selector(m *mailboxes) (string, error) {
-	switch {
-	case s.Spam == (s.Sender != ""):
-		return "", fault.Hint(fault.New(fault.Usage, "expected either an account, a site or a message ID, or --spam"), "iwx-mail queue -o id,owner,reason")
-	case s.Spam:
-		return mailserver.Spam, nil
-	case strings.Contains(s.Sender, "@"):
-		return mail.Parse(s.Sender)
-	case queueID().MatchString(s.Sender):
-		return "#" + s.Sender, nil
-	}
-	domain, _ := site.ParseDomain(s.Sender)
-	owns := func(s mail.Site) bool { return s.Domain == domain || slices.Contains(s.Others, domain) }
-	if i := slices.IndexFunc(m.directory.Sites, owns); i >= 0 {
-		return fmt.Sprint(m.directory.Sites[i].UID), nil
-	}
-	return "", fault.Hint(fault.New(fault.Failed, "%.80q is not an account, a site or a message ID", s.Sender), "iwx-mail queue -o id,owner,reason")
 }
 
 // act has all servers apply an action to the selected messages. missing is the error for servers that could not.
@@ -107,27 +74,19 @@ type releaseVerb struct{ selection }
 // Run delivers the selected messages now, regardless of the hourly limit. Releasing all of a sender's mail also starts a
 // new hour for it.
 func (v *releaseVerb) Run(c *cli.Context, m *mailboxes) error {
-	selector, err := v.selector(m)
+	selector, messages, err := v.find(c, m)
 	if err != nil {
 		return err
-	}
-	var credit mailserver.Count
-	if !strings.Contains(selector, "@") { // a site's mail has yet to pass the filter; an account's is held behind it
-		if credit, _, err = m.act(c, mailserver.CountQueued, selector, v.Within); err != nil {
-			return err
-		}
-	}
-	owner, single := selector, strings.HasPrefix(selector, "#")
-	if single {
-		owner = credit.Owner
 	}
 	if a := m.directory.Find(selector); a != nil && m.directory.IsSuspended(a) {
 		return fault.Hint(fault.New(fault.Failed, "%s is suspended", a.Name), "iwx-mail resume %s", a.Name)
 	}
-	if !single || slices.ContainsFunc(m.directory.Sites, func(s mail.Site) bool { return fmt.Sprint(s.UID) == owner }) {
-		if err := mailserver.Credit(m.Root, owner, credit.Recipients, !single, c.Now()); err != nil {
-			return err
-		}
+	if err := m.credit(c, selector, messages); err != nil {
+		return err
+	}
+	stopped := lists.Filter(messages, func(w mailserver.Waiting) bool { return w.NeedsPermit(m.directory) })
+	if err := mailserver.Permit(m.Root, stopped); err != nil {
+		return err
 	}
 	count, missing, err := m.act(c, mailserver.ReleaseQueued, selector, v.Within)
 	if err != nil {
@@ -137,6 +96,22 @@ func (v *releaseVerb) Run(c *cli.Context, m *mailboxes) error {
 	return missing
 }
 
+// credit makes room in the hourly count of a sender. A site's mail has yet to pass the filter; an account's is held behind it.
+func (m *mailboxes) credit(c *cli.Context, selector string, messages []mailserver.Waiting) error {
+	if strings.Contains(selector, "@") {
+		return mailserver.Credit(m.Root, selector, 0, true, c.Now())
+	}
+	sender := m.directory.SiteOf(selector)
+	if len(messages) > 0 {
+		sender = messages[0].Site(m.directory)
+	}
+	if sender == nil || selector == mailserver.Spam {
+		return nil
+	}
+	single := strings.HasPrefix(selector, "#")
+	return mailserver.Credit(m.Root, fmt.Sprint(sender.UID), len(messages), !single, c.Now())
+}
+
 type discardVerb struct {
 	cli.Yes
 	selection
@@ -144,7 +119,7 @@ type discardVerb struct {
 
 // Run deletes the selected messages from all queues after a confirmation.
 func (v *discardVerb) Run(c *cli.Context, m *mailboxes) error {
-	selector, err := v.selector(m)
+	selector, _, err := v.find(c, m)
 	if err != nil {
 		return err
 	}

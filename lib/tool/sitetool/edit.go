@@ -6,6 +6,7 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
+	"iwx/lib/ops/sites/lifecycle"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 )
@@ -31,6 +32,7 @@ type suspendVerb struct {
 // Run suspends the site: it shows a page that says so, and its user is locked out. Nothing is
 // deleted. Repeating it is no error.
 func (v *suspendVerb) Run(c *cli.Context, server *local.Server) error {
+	defer lifecycle.HoldSiteMail(c, server, v.Domain)
 	return cascade.Edit(c, server, v.Domain, "suspended site", v.Flags, func(p *plan.Plan, s *site.Site) error {
 		s.SetSuspended(true)
 		p.DropBadCertificate(s)
@@ -43,6 +45,7 @@ type resumeVerb suspendVerb
 
 // Run takes suspend back. Repeating it is no error.
 func (v *resumeVerb) Run(c *cli.Context, server *local.Server) error {
+	defer lifecycle.NoteSiteMail(c, server, v.Domain)
 	return cascade.Edit(c, server, v.Domain, "resumed site", v.Flags, func(_ *plan.Plan, s *site.Site) error {
 		if s.SetSuspended(false); s.Suspended {
 			c.Warnf("site %s stays offline until its account is resumed: iwx-account resume %s", s.Domain, s.User)

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/nodestatus/await"
 	dnsops "iwx/lib/ops/dns"
+	mailops "iwx/lib/ops/mail"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/plan"
@@ -30,6 +31,8 @@ type Account struct {
 	Rows     []state.SiteRow // with the sites that are being deleted
 	Sites    []*site.Site    // without them
 	Holdings []state.Holding
+
+	MailGrants []string // the domains of others that its sites may send as
 }
 
 // Accounts returns all accounts, sorted by user.
@@ -48,6 +51,13 @@ func Accounts(ctx context.Context, server *local.Server) ([]*Account, error) {
 		if a.Rows = append(a.Rows, row); !row.Deleted {
 			a.Account, a.Sites = row.Account, append(a.Sites, &rows[i].Site)
 		}
+	}
+	grants, err := server.Store.MailGrants(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for user, domains := range grants {
+		of(user).MailGrants = domains
 	}
 	suspended, err := server.Store.SuspendedWithoutSites(ctx)
 	if err != nil {
@@ -112,6 +122,7 @@ func Suspend(ctx context.Context, server *local.Server, user string, suspended b
 		editor.Poke()
 		server.Notef("%s account %s, which has no sites", done, user)
 		a.AccountSuspended = suspended
+		defer a.reviewMail(ctx, server, suspended)
 		return sites.EnforceMailSuspension(ctx, server, &a.Account)
 	} else if err != nil {
 		return err
@@ -132,7 +143,9 @@ func Suspend(ctx context.Context, server *local.Server, user string, suspended b
 	} else if seq, err = cascade.Commit(ctx, editor, p.Change, done+" account "+user, w); err != nil {
 		return err
 	}
-	if err := sites.EnforceSuspension(ctx, server, &p.Change.Specs[0].Site); err != nil {
+	err = sites.EnforceSuspension(ctx, server, &p.Change.Specs[0].Site)
+	a.reviewMail(ctx, server, suspended)
+	if err != nil {
 		return err
 	}
 	if !suspended {
@@ -234,6 +247,7 @@ func DeleteAccount(ctx context.Context, server *local.Server, user string, o Del
 	if err != nil {
 		return err
 	}
+	mailops.HoldQueued(ctx, server, mailSenders(a.Rows, a.Holdings))
 	err = errors.Join(a.closeMail(ctx, server, o.Purge), finishDeletion(ctx, editor, a.Rows, seq, "account "+user, o.Timeout))
 	if err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	dnsops "iwx/lib/ops/dns"
+	mailops "iwx/lib/ops/mail"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
@@ -98,6 +99,7 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 		for _, note := range zoneNotes {
 			server.Notef("%s", note)
 		}
+		mailops.HoldQueued(ctx, server, mailSenders(rows, nil))
 		err = finishDeletion(ctx, editor, rows, lastSeq, what, o.Timeout)
 	}
 	if err != nil {

@@ -1,0 +1,179 @@
+package mail
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/local"
+	"iwx/lib/mail"
+	"iwx/lib/mail/mailserver"
+	"iwx/lib/nodestatus/logs"
+	"iwx/lib/site/weblog"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
+)
+
+// Ask sends a request about mail to all servers, and returns their records in JSON, ordered by time. If a server does
+// not answer within limit or cannot read its log, the list is incomplete, and missing says so.
+func Ask(ctx context.Context, server *local.Server, request weblog.Request, limit time.Duration) (lines []logs.Line, missing, err error) {
+	request.Domain = "-" // for which earlier versions of iwx find nothing
+	reader, err := logs.Open(ctx, server, request)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer reader.Close()
+	reader.Failed = func(err error) error {
+		server.Warnf("%v", err)
+		missing = fault.New(fault.Unhealthy, "messages are missing")
+		return nil
+	}
+	lines, silent, err := reader.Begin(limit)
+	if err != nil {
+		return nil, nil, err
+	}
+	if silent != nil {
+		missing = fault.New(fault.Unhealthy, "%s: no response, so its messages are missing", strings.Join(silent, ", "))
+		missing = fault.Hint(missing, "iwx-node status")
+	}
+	return lines, missing, nil
+}
+
+// Senders selects the mail of one or more customers.
+type Senders struct {
+	UIDs    []uint32 // of their sites
+	Domains []string // of their mailboxes
+}
+
+// includes reports whether the owner of a queued message is one of the senders.
+func (s Senders) includes(owner string) bool {
+	if strings.Contains(owner, "@") {
+		return slices.Contains(s.Domains, mail.Domain(owner))
+	}
+	return slices.ContainsFunc(s.UIDs, func(uid uint32) bool { return fmt.Sprint(uid) == owner })
+}
+
+// queueWait is how long a suspension or a deletion waits for the queue of a server.
+const queueWait = 10 * time.Second
+
+// HoldQueued follows the suspension or deletion of accounts or sites. It has the manager's filter apply that change, holds
+// what the senders have queued on any server, and says what it has found. The change is saved already, so a failure is
+// only a warning. Repeating it is safe.
+func HoldQueued(ctx context.Context, server *local.Server, senders Senders) {
+	if err := reviewQueues(ctx, server, senders, true); err != nil {
+		server.Warnf("some queued mail may not be on hold yet: %s", fault.Message(err))
+		server.Hint("iwx-mail queue")
+	}
+}
+
+// NoteHeld follows a resumption. It has the manager's filter apply that, and names the mail that stays on hold.
+func NoteHeld(ctx context.Context, server *local.Server, senders Senders) {
+	if err := reviewQueues(ctx, server, senders, false); err != nil {
+		server.Warnf("cannot tell whether mail is still on hold: %s", fault.Message(err))
+		server.Hint("iwx-mail queue")
+	}
+}
+
+func reviewQueues(ctx context.Context, server *local.Server, senders Senders, hold bool) error {
+	revision, _, err := server.Store.MailRevision(ctx)
+	if err != nil || revision == "" { // Without a mail domain, Postfix is the administrator's.
+		return err
+	}
+	if err := serveIfChanged(ctx, server); err != nil { // The queues can be held nevertheless.
+		server.Warnf("the change has not been applied to the manager's mail server yet: %s", fault.Message(err))
+	}
+	found, missing, err := findQueued(ctx, server, senders)
+	if err != nil {
+		return err
+	}
+	state := "still on hold"
+	if hold {
+		state = "now on hold"
+		if err := holdOwners(ctx, server, found); err != nil {
+			return err
+		}
+	} else {
+		found = lists.Filter(found, func(message queued) bool { return message.Held })
+	}
+	if len(found) == 0 {
+		return missing
+	}
+	directory, err := server.Store.MailAsEntered(ctx)
+	if err != nil {
+		return err
+	}
+	byOwner := lists.Group(found, func(message queued) string { return message.OwnerName(directory) })
+	for _, owner := range slices.Sorted(maps.Keys(byOwner)) {
+		server.Notef("%s: %s", state, describeQueued(directory, owner, byOwner[owner]))
+		server.Hint("iwx-mail queue, then iwx-mail discard " + owner + " or iwx-mail release " + owner)
+	}
+	return missing
+}
+
+// queued is a message in the queue of a server.
+type queued struct {
+	mailserver.Waiting
+	server string
+}
+
+// findQueued returns each message of the senders once. missing is as for Ask.
+func findQueued(ctx context.Context, server *local.Server, senders Senders) (found []queued, missing, err error) {
+	lines, missing, err := Ask(ctx, server, weblog.Request{Mail: mailserver.Queued}, queueWait)
+	if err != nil {
+		return nil, nil, err
+	}
+	seen := map[[2]string]bool{}
+	for _, line := range lines {
+		message := queued{server: line.Server}
+		if err := json.Unmarshal([]byte(line.Text), &message.Waiting); err != nil {
+			return nil, nil, fault.Errorf("queue of %s: %w", line.Server, err)
+		}
+		key := [2]string{message.server, message.ID}
+		if senders.includes(message.Owner) && !seen[key] {
+			seen[key] = true
+			found = append(found, message)
+		}
+	}
+	return found, missing, nil
+}
+
+// holdOwners has all servers hold the mail of the owners of these messages. A node of an earlier version cannot, so the
+// manager's filter holds its mail when that arrives.
+func holdOwners(ctx context.Context, server *local.Server, messages []queued) error {
+	var owners []string
+	for _, message := range messages {
+		if !message.Held {
+			owners = lists.AppendNew(owners, message.Owner)
+		}
+	}
+	if owners == nil {
+		return nil
+	}
+	request := weblog.Request{Mail: mailserver.HoldQueued, Address: strings.Join(owners, " "), Lines: 1}
+	_, missing, err := Ask(ctx, server, request, queueWait)
+	if missing != nil {
+		server.Warnf("not all servers have put this mail on hold: %s", fault.Message(missing))
+	}
+	return err
+}
+
+// describeQueued returns a phrase such as "3 queued messages of example.org (1 on mgr, 2 on web1)".
+func describeQueued(directory *mail.Directory, owner string, messages []queued) string {
+	var places []string
+	byServer := lists.Group(messages, func(message queued) string { return message.server })
+	for _, name := range slices.Sorted(maps.Keys(byServer)) {
+		places = append(places, fmt.Sprintf("%d on %s", len(byServer[name]), name))
+	}
+	if site := messages[0].Site(directory); site != nil && site.Others != nil {
+		owner += " and the other sites of its user"
+	} else if site == nil && !strings.Contains(owner, "@") {
+		owner = "UID " + owner
+	}
+	count := human.Count(len(messages), "queued message", "queued messages")
+	return fmt.Sprintf("%s of %s (%s)", count, owner, strings.Join(places, ", "))
+}
