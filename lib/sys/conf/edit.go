@@ -74,9 +74,8 @@ func (k Key) value(text string) any {
 			return n
 		}
 	case "list":
-		var quoted struct{ V []string }
-		if text != "" && toml.Unmarshal([]byte("v = "+text), &quoted) == nil && len(quoted.V) > 0 {
-			return lists.Map(quoted.V, func(item string) any { return item })
+		if quoted := quotedList(text); len(quoted) > 0 {
+			return quoted
 		}
 		list := []any{}
 		if m := bracketedList().FindStringSubmatch(text); m != nil && !characterRanges().MatchString(text) {
@@ -88,6 +87,18 @@ func (k Key) value(text string) any {
 		return list
 	}
 	return text
+}
+
+// quotedList returns the items of a TOML list of strings, or nil if the text is anything else.
+func quotedList(text string) []any {
+	tree, _, _ := decodeTOML("v = " + text) // After an error, the tree is empty.
+	items, _ := tree["v"].([]any)
+	for _, item := range items {
+		if _, isText := item.(string); !isText {
+			return nil
+		}
+	}
+	return items
 }
 
 // literal checks a value as it is typed on a command line, and returns it in TOML.
@@ -154,8 +165,8 @@ func Edit(path string, data []byte) (*File, error) {
 
 // decodeKeys returns the keys in a text, and whether it is valid TOML.
 func decodeKeys(text string) ([]toml.Key, bool) {
-	meta, err := toml.Decode(text, &map[string]any{})
-	return meta.Keys(), err == nil
+	_, names, wrong := decodeTOML(text)
+	return names, wrong == nil
 }
 
 // Text returns the file's text.
@@ -173,8 +184,8 @@ func (f *File) Config() (Config, error) {
 
 // Has reports whether the file sets a key.
 func (f *File) Has(name string) bool {
-	meta, _ := toml.Decode(string(f.Text()), &map[string]any{})
-	return slices.ContainsFunc(meta.Keys(), func(k toml.Key) bool { return k.String() == name })
+	names, _ := decodeKeys(string(f.Text()))
+	return slices.ContainsFunc(names, func(k toml.Key) bool { return k.String() == name })
 }
 
 // find returns the index of the statement that assigns a key, or -1.

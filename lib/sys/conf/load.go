@@ -11,8 +11,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/BurntSushi/toml"
-
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
@@ -109,36 +107,10 @@ func (p Problems) Error() string {
 // have it.
 const formerKey = "backup.changes"
 
-// ParseTOML parses any TOML text. Its error names the line.
-func ParseTOML(data []byte) (map[string]any, error) {
-	tree, wrong := parseTree(data)
-	if wrong != nil {
-		return nil, fmt.Errorf("line %d: %s", wrong.Line, wrong.What)
-	}
-	return tree, nil
-}
-
-func parseTree(data []byte) (map[string]any, *Problem) {
-	var tree any // The library would copy everything into a map.
-	err := toml.Unmarshal(data, &tree)
-	if err == nil {
-		return tree.(map[string]any), nil
-	}
-	p := &Problem{What: err.Error()}
-	if parse, is := errors.AsType[toml.ParseError](err); is {
-		p.Line, p.What = parse.Position.Line, parse.Message
-		if parse.Message == "" { // errors that carry an explanation leave it empty
-			_, p.What, _ = strings.Cut(parse.Error(), ": ")
-		}
-		p.What = strings.TrimSuffix(strings.TrimPrefix(p.What, "Key "), ".")
-	}
-	return nil, p
-}
-
 // decode sets c from the TOML in data, and returns all problems, sorted by line. It checks the rules
 // between keys only if each key is valid by itself.
 func decode(c *Config, data []byte) Problems {
-	tree, wrong := parseTree(data)
+	tree, _, wrong := decodeTOML(string(data))
 	if wrong != nil {
 		return Problems{*wrong}
 	}

@@ -63,7 +63,7 @@ func Inherit(path string, manager, own []byte) ([]byte, error) {
 
 // typed returns the value of a key that the file sets, as it would be typed on a command line.
 func (f *File) typed(name string) string {
-	tree, _ := parseTree(f.Text())
+	tree, _, _ := decodeTOML(string(f.Text()))
 	known := map[string]Key{name: {}}
 	return fmt.Sprint(leaves(tree, "", known)[name])
 }
