@@ -45,6 +45,7 @@ type Account struct {
 	Password string   `json:"password,omitempty"` // for SFTP, as in shadow(5)
 	Keys     []string `json:"keys,omitempty"`     // SSH public keys
 	site.UserSettings
+	NoLocalhost bool `json:"no_localhost,omitempty"` // the opposite of site.Account.Localhost, which new accounts have
 
 	// MailGrants lists the domains of others that the account's sites may send as. Imports ignore it.
 	MailGrants []string `json:"mail_grants,omitempty"`

@@ -19,7 +19,7 @@ func Describe(user string, sites []*site.Site) *Account {
 	}
 	s := sites[0]
 	a.OldHome, a.Shell, a.Password, a.Keys = s.OldHome, s.HasShell(), s.Password, s.Keys
-	a.UserSettings = s.UserSettings
+	a.UserSettings, a.NoLocalhost = s.UserSettings, !s.Localhost
 	sites = slices.SortedStableFunc(slices.Values(sites), func(a, b *site.Site) int { return a.CreatedAt.Compare(b.CreatedAt) })
 	for _, s := range sites {
 		a.Sites = append(a.Sites, Site{
@@ -46,6 +46,7 @@ func (a *Account) Configure(s *site.Site) {
 		s.Keys = append([]string{}, a.Keys...) // A user who once had a key keeps an empty list.
 	}
 	s.OldHome, s.Password, s.UserSettings, s.DatabaseUsers, s.Databases = a.OldHome, a.Password, a.UserSettings, a.DatabaseUsers, nil
+	s.Localhost = !a.NoLocalhost
 	ofSites := lists.Set(lists.Map(a.Sites, func(s Site) string { return s.Database }))
 	for _, d := range a.Databases {
 		if !ofSites[d.Name] {

@@ -69,10 +69,21 @@ func Carries(op Operation, field string) bool {
 	return !listed || p.In(op)
 }
 
-// Left returns the names of the parts that an archive has and an operation leaves alone.
-func Left(op Operation) (names []string) {
+// Covered returns the names of the parts that an operation covers, at least in some of their fields.
+func Covered(op Operation) (names []string) {
 	for _, p := range Parts() {
-		if p.In(Export) && !p.In(op) && !slices.Contains(names, p.Name) {
+		if p.In(op) && !slices.Contains(names, p.Name) {
+			names = append(names, p.Name)
+		}
+	}
+	return names
+}
+
+// Left returns the names of the parts that an archive has and an operation leaves alone entirely.
+func Left(op Operation) (names []string) {
+	covered := Covered(op)
+	for _, p := range Parts() {
+		if p.In(Export) && !slices.Contains(covered, p.Name) && !slices.Contains(names, p.Name) {
 			names = append(names, p.Name)
 		}
 	}

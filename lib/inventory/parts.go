@@ -26,6 +26,8 @@ func Parts() []Part {
 				"site.Settings Docroot Htaccess Template Index NotFound Closed PHP PHPSettings Redirect Proxy",
 				"site.Settings Cache LoginLimit Shield Spread",
 				"site.CacheRules CacheIgnore CacheKeep",
+				"site.Account Localhost",
+				"archive.Account NoLocalhost",
 			},
 		},
 		{
@@ -146,7 +148,7 @@ func Parts() []Part {
 			Name: "its place in this cluster", Covered: Delete,
 			Tables: []string{"domain_owner", "former_part"},
 			Fields: []string{
-				"site.Account User UID Dir Home Root InForce Localhost",
+				"site.Account User UID Dir Home Root InForce",
 				"site.Site CreatedAt CreatedBy Restarts Purges Additional SuspendedWithAccount SuspendedForSplit",
 				"archive.Site Created",
 				"site.Database Site Own",

@@ -76,9 +76,44 @@ func TestInvisibleCharactersSurvive(t *testing.T) {
 	want := present()
 	want.Crontab = "@daily echo " + tag + "\n"
 	for _, asJSON := range []bool{false, true} {
-		text := string(Format([]*archive.Account{want}, false, asJSON))
+		text := string(Format([]*archive.Account{want}, Style{JSON: asJSON}))
 		if got, err := read(text); err != nil || got.Crontab != want.Crontab || strings.Contains(text, tag) {
 			t.Errorf("%v:\n%s", err, text)
 		}
+	}
+}
+
+func TestFormatWithoutDefaults(t *testing.T) {
+	a := &archive.Account{
+		Version: 1, User: "ann", UserSettings: site.UserSettings{Limits: site.Limits{Tasks: 50}},
+		Sites: []archive.Site{
+			{Domain: "a.example", Settings: site.Settings{Template: "default", PHP: "8.4"}},
+			{Domain: "b.example", Settings: site.Settings{Template: "shop"}},
+		},
+		Zones: []dns.Zone{{Name: "a.example", Sets: []dns.Set{{Name: "www", Type: "A", TTL: dns.DefaultTTL, Data: []string{"192.0.2.1"}}}}},
+	}
+	const want = `version = 1
+user = "ann"
+limits = {tasks = 50}
+
+[[sites]]
+domain = "a.example"
+php = "8.4"
+
+[[sites]]
+domain = "b.example"
+docroot = ""
+template = "shop"
+
+[[zones]]
+name = "a.example"
+
+[[zones.sets]]
+name = "www"
+type = "A"
+data = ["192.0.2.1"]
+`
+	if got := string(Format([]*archive.Account{a}, Style{NoDefaults: true})); got != want {
+		t.Errorf("got:\n%s", got)
 	}
 }

@@ -12,23 +12,35 @@ import (
 	"unicode/utf16"
 
 	"iwx/lib/archive"
+	"iwx/lib/dns"
 	"iwx/lib/inventory"
 	"iwx/lib/mail"
 	"iwx/lib/sys/lists"
 )
 
-// Format returns a file with the accounts. Unless asList is set, there must be exactly one.
-func Format(accounts []*archive.Account, asList, asJSON bool) []byte {
+// A Style says how Format writes a file.
+type Style struct {
+	List       bool // write a list of accounts; otherwise there must be exactly one
+	JSON       bool
+	NoDefaults bool // omit the fields that have their default values
+}
+
+// Format returns a file with the accounts.
+func Format(accounts []*archive.Account, style Style) []byte {
 	tables := []entries{}
 	for _, a := range accounts {
-		tables = append(tables, entriesOf(reflect.ValueOf(a).Elem()))
+		table := entriesOf(reflect.ValueOf(a).Elem())
+		if style.NoDefaults {
+			table = table.withoutDefaults(true)
+		}
+		tables = append(tables, table)
 	}
 	top := entries{{listKey, tables}}
-	if !asList {
+	if !style.List {
 		top = tables[0]
 	}
 	var b bytes.Buffer
-	if asJSON {
+	if style.JSON {
 		_ = json.Indent(&b, []byte(inline(top, true)+"\n"), "", "  ") // The text is valid.
 	} else {
 		top.writeTOML(&b, "")
@@ -67,6 +79,39 @@ func entriesOf(v reflect.Value) (t entries) {
 		}
 	}
 	return t
+}
+
+// withoutDefaults returns the entries that differ from the defaults. isFirst says whether t is the first of its list.
+func (t entries) withoutDefaults(isFirst bool) entries {
+	var kept entries
+	for _, e := range t {
+		switch value := e.value.(type) {
+		case entries:
+			e.value = value.withoutDefaults(true)
+		case []entries:
+			parts := make([]entries, len(value))
+			for i, part := range value {
+				parts[i] = part.withoutDefaults(i == 0)
+			}
+			e.value = parts
+		}
+		if !e.isDefault(isFirst) {
+			kept = append(kept, e)
+		}
+	}
+	return kept
+}
+
+func (e entry) isDefault(inFirst bool) bool {
+	switch e.key {
+	case "template":
+		return e.value == "default"
+	case "ttl":
+		return fmt.Sprint(e.value) == fmt.Sprint(dns.DefaultTTL)
+	case "docroot": // Further sites get a directory of their own by default.
+		return e.value == "" && inFirst
+	}
+	return archive.IsEmpty(reflect.ValueOf(e.value))
 }
 
 func (t entries) writeTOML(b *bytes.Buffer, prefix string) {

@@ -100,7 +100,7 @@ func (h *history) require(holds bool, what string, about any) {
 	if !holds {
 		h.t.Helper()
 		h.t.Fatalf("seed %d: %s: %v\noperation %d, steps %#v\nfrom and to:\n%s", h.seed, what, about, h.last.Op, h.last.Steps,
-			document.Format([]*archive.Account{h.last.Have, h.last.Want}, true, false))
+			document.Format([]*archive.Account{h.last.Have, h.last.Want}, document.Style{List: true}))
 	}
 }
 
@@ -380,7 +380,7 @@ func (h *history) deleteAndRestore() {
 func (h *history) apply() {
 	asJSON, remove := h.IntN(2) == 0, h.IntN(3) > 0
 	for _, target := range []*archive.Account{h.edited(h.live), h.live} {
-		documents, err := document.Parse("file", document.Format([]*archive.Account{target}, false, asJSON))
+		documents, err := document.Parse("file", document.Format([]*archive.Account{target}, document.Style{JSON: asJSON}))
 		if err != nil {
 			h.t.Fatalf("seed %d: %v", h.seed, err)
 		}

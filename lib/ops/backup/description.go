@@ -238,7 +238,8 @@ func (r *Recovery) reportLeft(s *site.Site, p *reconcile.Plan) {
 	for _, domain := range p.Names(reconcile.Omit, reconcile.MailDomain) {
 		r.Hint("to bring that mail back: iwx-backup restore --mail-domain " + domain)
 	}
-	r.Notef("note: besides files, a rollback covers only databases and cron jobs; it leaves alone %s", strings.Join(inventory.Left(inventory.Rollback), ", "))
+	r.Notef("note: besides files, a rollback covers only %s; it leaves alone %s",
+		strings.Join(inventory.Covered(inventory.Rollback), ", "), strings.Join(inventory.Left(inventory.Rollback), ", "))
 }
 
 // formerRoot returns the document root that a site had in the snapshot, or its present one if that is not known.

@@ -31,24 +31,6 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 	return table(directory).Write(c, v.Output, list)
 }
 
-type showVerb struct {
-	cli.Output
-	accountArg
-}
-
-// Run shows one account.
-func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
-	a, err := lifecycle.FindAccount(c, server, v.User)
-	if err != nil {
-		return err
-	}
-	directory, err := server.Store.MailAsEntered(c)
-	if err != nil {
-		return err
-	}
-	return table(directory).Show(c, v.Output, a)
-}
-
 func table(directory *mail.Directory) cli.Table[account] {
 	byDomain := lists.Group(directory.Addresses, func(a mail.Address) string { return mail.Domain(a.Name) })
 	addresses := func(a account) (list []mail.Address) {

@@ -125,7 +125,7 @@ func (p *Plan) describedSite(a *Account, described archive.Site) error {
 		s.Account, s.Additional, row = others[0].Account, true, nil
 	default: // Its programs may read the login file of an additional site.
 		s.Additional = a.HasFile != nil && a.HasFile(site.HomeName+"/database-"+described.Database+".php")
-		s.User, s.Localhost, row = a.After.User, true, nil
+		s.User, row = a.After.User, nil
 	}
 	had = cmp.Or(had, &archive.Site{})
 	a.After.Configure(&s)
