@@ -37,6 +37,13 @@ func (s *Store) FormerSiteOfUser(ctx context.Context, user string) (*FormerSite,
 	return s.formerSite(ctx, `user = ? ORDER BY seq DESC LIMIT 1`, user)
 }
 
+// FormerDomains returns the domains of the deleted and renamed sites, by user.
+func (s *Store) FormerDomains(ctx context.Context) (map[string][]string, error) {
+	return get(ctx, s, func(t *tx) (map[string][]string, error) {
+		return groups(t, `SELECT user, domain FROM former_site ORDER BY domain`)
+	})
+}
+
 func (s *Store) formerSite(ctx context.Context, where string, args ...any) (*FormerSite, error) {
 	columns := func(f *FormerSite) []any {
 		return []any{asJSON(&f.Site), &f.Domain, asJSON(&f.Since), &f.Pair, &f.Purged, &f.Seq, &f.WithAccount}

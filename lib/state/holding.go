@@ -236,6 +236,13 @@ func (s *Store) FormerMailDomains(ctx context.Context, domain string) ([]string,
 		AND p.domain NOT IN (SELECT name FROM mail_domain)`, domain)
 }
 
+// DeletedMailDomains returns the mail domains that were deleted with the account of a user, and that nobody has added
+// since. Unlike FormerMailDomains, it needs no site.
+func (s *Store) DeletedMailDomains(ctx context.Context, user string) ([]string, error) {
+	return getAll(ctx, s, column[string], `SELECT domain FROM former_part WHERE user = ? AND source = 'mail_domain'
+		AND domain NOT IN (SELECT name FROM mail_domain) ORDER BY domain`, user)
+}
+
 // UnreturnedDomains returns the domains whose mail was deleted with the account of a site, and has not come back with it.
 func (s *Store) UnreturnedDomains(ctx context.Context, domain string) ([]string, error) {
 	return getAll(ctx, s, column[string], `SELECT DISTINCT p.domain FROM former_part p JOIN site USING (user)

@@ -43,6 +43,11 @@ func (s *Store) DeletedSites(ctx context.Context) ([]SiteRow, error) {
 	return s.sites(ctx, `WHERE domain IN (`+deletedSites+`)`)
 }
 
+// SitesWithOrigin returns the sites of the accounts that were imported or cloned, by domain.
+func (s *Store) SitesWithOrigin(ctx context.Context) ([]SiteRow, error) {
+	return s.sites(ctx, `WHERE instr(spec, '"origin":')`)
+}
+
 // SecureSites returns the sites that have a certificate, or for which an authority issues one, by domain.
 func (s *Store) SecureSites(ctx context.Context) ([]SiteRow, error) {
 	return s.sites(ctx, `WHERE domain IN (`+secureSites+`)`)
@@ -246,82 +251,87 @@ func (c *SiteChange) Spec(domain string) *site.Spec {
 // another site has one of the names, the error names that site.
 func (s *Store) ChangeSites(ctx context.Context, c *SiteChange) (op queue.OpID, err error) {
 	err = s.update(ctx, func(t *tx) (err error) {
-		certificates, err := t.certificatesOf(c)
-		if err != nil {
-			return err
-		}
-		handover, err := t.beginHandover(c)
-		if err != nil {
-			return err
-		}
-		if c.Drafts != nil {
-			if op, err = t.appendNew(c.Drafts); err != nil {
-				return err
-			}
-			op.Seq += uint64(len(c.Drafts)) - 1
-		}
-		// Names are given up first, since another site of the change may take them. Those that stay are left alone,
-		// because each change raises the revision of the zones.
-		for i := range c.Specs {
-			if err := t.exec(`DELETE FROM site_name WHERE domain = ?1 AND name NOT IN (SELECT value FROM json_each(?2))`,
-				c.Specs[i].Domain, jsonText{c.Specs[i].Names()}); err != nil {
-				return err
-			}
-		}
-		for i := range c.Specs {
-			if err := t.succeedFormerSite(&c.Specs[i].Site, c.Revived[c.Specs[i].Domain]); err != nil {
-				return err
-			}
-			if err := t.putSite(&SiteRow{Spec: c.Specs[i], Seq: op.Seq, Purge: c.Purge}, c.WebServer); err != nil {
-				return err
-			}
-		}
-		for _, name := range c.DeletedZones {
-			if err := t.exec(`DELETE FROM zone WHERE name = ?`, name); err != nil {
-				return err
-			}
-		}
-		for i := range c.Zones {
-			if err := t.exec(putZone, c.Zones[i].Name, jsonText{&c.Zones[i]}); err != nil {
-				return err
-			}
-		}
-		if err := t.saveMail(c); err != nil {
-			return err
-		}
-		for _, domain := range c.Ended {
-			if err := t.endSite(domain); err != nil {
-				return err
-			}
-		}
-		if err := handover.finish(); err != nil {
-			return err
-		}
-		if err := t.saveMailGrants(c.MailGrants); err != nil {
-			return err
-		}
-		if c.EndedGrants, err = t.endMailGrants(); err != nil {
-			return err
-		}
-		if c.LastUID != 0 {
-			if err := t.exec(`INSERT INTO site_uid (id, last) VALUES (1, ?) ON CONFLICT DO UPDATE SET last = excluded.last`, c.LastUID); err != nil {
-				return err
-			}
-		}
-		for digest, pem := range c.Certificates {
-			if err := t.exec(`INSERT OR IGNORE INTO certificate (digest, pem) VALUES (?, ?)`, digest, pem); err != nil {
-				return err
-			}
-		}
-		if err := t.exec(dropCertificates, jsonText{certificates}); err != nil {
-			return err
-		}
-		if c.Rest != nil {
-			return t.exec(`INSERT OR REPLACE INTO intent (id, intent) VALUES (1, ?)`, jsonText{c.Rest})
-		}
-		return t.exec(`DELETE FROM intent`)
+		op, err = t.changeSites(c)
+		return err
 	})
 	return op, err
+}
+
+func (t *tx) changeSites(c *SiteChange) (op queue.OpID, err error) {
+	certificates, err := t.certificatesOf(c)
+	if err != nil {
+		return op, err
+	}
+	handover, err := t.beginHandover(c)
+	if err != nil {
+		return op, err
+	}
+	if c.Drafts != nil {
+		if op, err = t.appendNew(c.Drafts); err != nil {
+			return op, err
+		}
+		op.Seq += uint64(len(c.Drafts)) - 1
+	}
+	// Names are given up first, since another site of the change may take them. Those that stay are left alone,
+	// because each change raises the revision of the zones.
+	for i := range c.Specs {
+		if err := t.exec(`DELETE FROM site_name WHERE domain = ?1 AND name NOT IN (SELECT value FROM json_each(?2))`,
+			c.Specs[i].Domain, jsonText{c.Specs[i].Names()}); err != nil {
+			return op, err
+		}
+	}
+	for i := range c.Specs {
+		if err := t.succeedFormerSite(&c.Specs[i].Site, c.Revived[c.Specs[i].Domain]); err != nil {
+			return op, err
+		}
+		if err := t.putSite(&SiteRow{Spec: c.Specs[i], Seq: op.Seq, Purge: c.Purge}, c.WebServer); err != nil {
+			return op, err
+		}
+	}
+	for _, name := range c.DeletedZones {
+		if err := t.exec(`DELETE FROM zone WHERE name = ?`, name); err != nil {
+			return op, err
+		}
+	}
+	for i := range c.Zones {
+		if err := t.exec(putZone, c.Zones[i].Name, jsonText{&c.Zones[i]}); err != nil {
+			return op, err
+		}
+	}
+	if err := t.saveMail(c); err != nil {
+		return op, err
+	}
+	for _, domain := range c.Ended {
+		if err := t.endSite(domain); err != nil {
+			return op, err
+		}
+	}
+	if err := handover.finish(); err != nil {
+		return op, err
+	}
+	if err := t.saveMailGrants(c.MailGrants); err != nil {
+		return op, err
+	}
+	if c.EndedGrants, err = t.endMailGrants(); err != nil {
+		return op, err
+	}
+	if c.LastUID != 0 {
+		if err := t.exec(`INSERT INTO site_uid (id, last) VALUES (1, ?) ON CONFLICT DO UPDATE SET last = excluded.last`, c.LastUID); err != nil {
+			return op, err
+		}
+	}
+	for digest, pem := range c.Certificates {
+		if err := t.exec(`INSERT OR IGNORE INTO certificate (digest, pem) VALUES (?, ?)`, digest, pem); err != nil {
+			return op, err
+		}
+	}
+	if err := t.exec(dropCertificates, jsonText{certificates}); err != nil {
+		return op, err
+	}
+	if c.Rest != nil {
+		return op, t.exec(`INSERT OR REPLACE INTO intent (id, intent) VALUES (1, ?)`, jsonText{c.Rest})
+	}
+	return op, t.exec(`DELETE FROM intent`)
 }
 
 // certificatesOf returns the digests of the certificates that may be unused after a change: the new ones, and

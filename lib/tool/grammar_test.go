@@ -116,7 +116,7 @@ func TestOnlyVerbsThatReadSkipTheJournal(t *testing.T) {
 // freeText lists the flags and arguments whose text neither names an existing object nor is secret, by tool.
 func freeText() map[string]string {
 	return map[string]string{
-		"iwx-account":       "split:user",
+		"iwx-account":       "--with-path --with-database split:user",
 		"iwx-backup":        "--path --from --to --at --until --folder --table --keep name",
 		"iwx-cluster-setup": "--name --manager --repository --at",
 		"iwx-dns":           "--ttl data adopt:zone",

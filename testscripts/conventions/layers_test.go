@@ -78,7 +78,7 @@ func layers() [][]string {
 		// Prometheus
 		{"lib/ops/metrics"},
 		// the tools
-		{"lib/tool/view", "lib/tool/launch", "lib/tool/dnsverbs", "lib/tool/accounttool", "lib/tool/backuptool", "lib/tool/databasetool", "lib/tool/standbytool", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/sitedtool", "lib/tool/mailtool", "lib/tool/metricstool"},
+		{"lib/tool/view", "lib/tool/preview", "lib/tool/launch", "lib/tool/dnsverbs", "lib/tool/accounttool", "lib/tool/backuptool", "lib/tool/databasetool", "lib/tool/standbytool", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/sitedtool", "lib/tool/mailtool", "lib/tool/metricstool"},
 		// the programs
 		{"cmd/iwx-account", "cmd/iwx-acme", "cmd/iwx-api", "cmd/iwx-attempt", "cmd/iwx-backup", "cmd/iwx-cluster-setup", "cmd/iwx-database", "cmd/iwx-standby", "cmd/iwx-dns", "cmd/iwx-job", "cmd/iwx-lb", "cmd/iwx-mail", "cmd/iwx-metrics", "cmd/iwx-node", "cmd/iwx-queue", "cmd/iwx-queued", "cmd/iwx-site", "cmd/iwx-sited"},
 	}

@@ -54,7 +54,7 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 		text, clean := a.adapt(name, old)
 		switch differs := !bytes.Equal(text, old); {
 		case differs && (!whole || serialized().Match(old)):
-			clean = false
+			text, clean = old, false
 		case differs:
 			for _, d := range l.copies {
 				if public.Reveals(name, text, []byte(d.Password)) {
@@ -71,6 +71,9 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 		}
 		if !clean {
 			reasons = append(reasons, "the settings in "+name+" still name the original's database, login or directory")
+		}
+		if r.moving && !clean {
+			return r.withholdPasswords(in, name, text, whole, &a.logins)
 		}
 		if r.moving {
 			return nil
@@ -112,6 +115,21 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 		r.Skip("%s is suspended, which does not carry over to the copy; to suspend that too: iwx-site suspend %s", original.Domain, s.Domain)
 	}
 	return err
+}
+
+// withholdPasswords overwrites the database passwords that are left in a file, since they open the databases of an
+// account that the site is leaving.
+func (r *run) withholdPasswords(in *os.Root, name string, text []byte, whole bool, l *logins) error {
+	masked := l.mask(text)
+	switch {
+	case bytes.Equal(masked, text):
+		return nil
+	case !whole:
+		r.Skip("%s is too large to edit, and contains a database password of account %s; change that password", name, r.copyOf)
+		return nil
+	}
+	r.Skip("a database password of account %s is overwritten in the copy of %s", r.copyOf, name)
+	return in.WriteFile(path.Base(name), masked, 0o600)
 }
 
 // adapt returns the text of a file for the clone, and whether it is free of the original's logins.

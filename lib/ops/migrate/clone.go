@@ -16,6 +16,7 @@ import (
 	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
+	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
@@ -30,16 +31,34 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &run{Importer: m, op: reconcile.Clone, copyOf: original.User, dumps: map[string]string{}}
-	id, err := secretID(m.server, fmt.Sprintf("copy of %s %d at %s", original.User, original.CreatedAt.UnixNano(), domain))
-	if err == nil {
-		err = r.findCopy(original, domain, id)
-	}
+	e, err := describeSites(m.ctx, m.server, original, false, nil)
 	if err != nil {
 		return nil, err
 	}
-	e, err := describeSites(m.ctx, m.server, original, false)
+	result, err := m.copyTo(e, domain)
 	if err != nil {
+		return nil, err
+	}
+	if e.selection == nil {
+		result.Items.Add("copy", "path", original.Dir, "all files of user "+original.User)
+	} else {
+		result.Items = append(result.Items, partSteps("path", e.selection.Paths, nil)...)
+	}
+	for _, of := range e.omitted {
+		result.Items.Add("leave", "database", of.Name, reason(ownership.Foreign))
+	}
+	return result, nil
+}
+
+// copyTo imports the export of one site as a new site with this domain.
+func (m *Importer) copyTo(e *Export, domain string) (*Result, error) {
+	original := e.sites[0]
+	ids, err := sites.ReadIDs(m.server)
+	if err != nil {
+		return nil, err
+	}
+	r := &run{Importer: m, op: reconcile.Clone, copyOf: original.User, dumps: map[string]string{}}
+	if err := r.findCopy(original, domain, ids); err != nil {
 		return nil, err
 	}
 	from, to, err := os.Pipe()
@@ -54,7 +73,7 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 		skipped, err = e.Write(to, "")
 		return err
 	})
-	r.prepare = func(r *run) error { return r.makeCopy(e, domain, id) }
+	r.prepare = func(r *run) error { return r.makeCopy(e, domain, ids.OfCopy(original, domain)) }
 	result, err := m.importFrom(fmt.Sprintf("/proc/self/fd/%d", from.Fd()), r)
 	from.Close()
 	if exportErr := <-exported; exportErr != nil && !errors.Is(exportErr, syscall.EPIPE) {
@@ -69,7 +88,7 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 
 // findCopy chooses the user of a copy. It only takes one with files if those are from an earlier copy of the same site,
 // or if the administrator names the user and asks to replace them.
-func (r *run) findCopy(original *site.Site, domain, id string) error {
+func (r *run) findCopy(original *site.Site, domain string, ids sites.IDs) error {
 	row, err := r.server.Store.SiteNamed(r.ctx, domain)
 	former, formerErr := r.server.Store.FormerSite(r.ctx, domain)
 	if err = cmp.Or(err, formerErr); err != nil {
@@ -77,7 +96,7 @@ func (r *run) findCopy(original *site.Site, domain, id string) error {
 	}
 	given := r.Options.User
 	isCopy := func(s *site.Site) bool {
-		return s.UID != original.UID && cmp.Or(given, s.User) == s.User && (s.Origin == origin(s.User, id) || r.Again && given != "")
+		return s.UID != original.UID && cmp.Or(given, s.User) == s.User && (ids.IsCopy(s, original, domain) || r.Again && given != "")
 	}
 	switch {
 	case row == nil || row.Domain != domain || row.Deleted || row.UID == original.UID:
@@ -90,7 +109,7 @@ func (r *run) findCopy(original *site.Site, domain, id string) error {
 		return fault.Hint(fault.New(fault.Failed, "site %s is not known to be a copy of %s", domain, original.Domain),
 			"check the order of the arguments; to replace the files and databases of %s anyway, also name its user with --user", domain)
 	}
-	r.as, err = plan.UserForCopy(r.ctx, r.server, original, domain, given)
+	r.as, err = plan.UserForCopy(r.ctx, r.server, original, domain, given, r.DryRun)
 	r.known = former != nil && former.User == r.as && isCopy(&former.Site)
 	return err
 }
@@ -145,6 +164,9 @@ func (r *run) makeCopy(e *Export, domain, id string) error {
 	}
 	if err := r.adaptFiles(original, l); err != nil || !r.Sites[0].Suspended || have.Sites == nil || have.Sites[0].Suspended {
 		return err
+	}
+	if r.DryRun {
+		return nil
 	}
 	// No server may run the new files, so the suspension has to reach them all first.
 	return cascade.Edit(r.ctx, r.server, domain, "suspended site", await.Flags{Asked: true, Timeout: sites.LockWait}, func(_ *plan.Plan, s *site.Site) error {

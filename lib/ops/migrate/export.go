@@ -5,8 +5,6 @@ package migrate
 import (
 	"cmp"
 	"context"
-	"crypto/hmac"
-	"crypto/sha256"
 	"fmt"
 	"io"
 	"os"
@@ -15,7 +13,6 @@ import (
 	"slices"
 
 	"iwx/lib/archive"
-	"iwx/lib/cluster/pki"
 	"iwx/lib/database"
 	"iwx/lib/dns"
 	"iwx/lib/inventory"
@@ -39,32 +36,33 @@ type Export struct {
 	server    *local.Server
 	ctx       context.Context
 	sites     []*site.Site
-	dumped    []*site.Database // the databases
-	omitted   []*site.Database // the databases of the user's other sites
-	owners    *ownership.Map   // nil if no site is left out
+	dumped    []*site.Database     // the databases
+	omitted   []*site.Database     // the user's other databases
+	selection *ownership.Selection // nil if no site is left out
 	databases *database.Server
 	catalog   *accounts.Catalog
 }
 
 // NewExport describes a site, or with wholeUser all the sites of its user.
 func NewExport(ctx context.Context, server *local.Server, s *site.Site, wholeUser bool) (*Export, error) {
-	e, err := describeSites(ctx, server, s, wholeUser)
+	e, err := describeSites(ctx, server, s, wholeUser, nil)
 	if err != nil {
 		return nil, err
 	}
-	if e.owners != nil && e.Crontab != "" {
+	if e.selection != nil && e.Crontab != "" {
 		e.Notes = append(e.Notes, "included, but shared with other sites: the crontab")
 	}
 	return e, e.describeDomains()
 }
 
-// describeSites is NewExport without zones and mail.
-func describeSites(ctx context.Context, server *local.Server, s *site.Site, wholeUser bool) (*Export, error) {
+// describeSites is NewExport without zones and mail. For one of several sites, selection says what to include; if it is
+// nil, that is all that the site may need.
+func describeSites(ctx context.Context, server *local.Server, s *site.Site, wholeUser bool, selection *ownership.Selection) (*Export, error) {
 	list, err := sites.OfUser(ctx, server, s)
 	if err != nil {
 		return nil, err
 	}
-	e := &Export{server: server, ctx: ctx, sites: list}
+	e := &Export{server: server, ctx: ctx, sites: list, selection: selection}
 	if wholeUser {
 		slices.SortStableFunc(e.sites, func(a, b *site.Site) int { return a.CreatedAt.Compare(b.CreatedAt) })
 	}
@@ -89,18 +87,12 @@ func describeSites(ctx context.Context, server *local.Server, s *site.Site, whol
 	if path.Dir(s.Dir) != archive.DefaultHomes {
 		e.Dir = s.Dir
 	}
-	if e.ID, err = secretID(server, fmt.Sprintf("archive of %s %d", s.User, s.UID)); err != nil {
+	ids, err := sites.ReadIDs(server)
+	if err != nil {
 		return nil, err
 	}
+	e.ID = ids.OfExport(s)
 	return e, e.describeDatabases()
-}
-
-// secretID returns an ID from which no customer can work out another.
-func secretID(server *local.Server, of string) (string, error) {
-	key, err := os.ReadFile(pki.Store{Dir: server.PKI}.CAKeyFile())
-	id := hmac.New(sha256.New, key)
-	id.Write([]byte(of))
-	return fmt.Sprintf("iwx-%.16x", id.Sum(nil)), err
 }
 
 // describeDomains adds the zones and the mail of the exported sites, without the DNS records that lead mail to this
@@ -113,7 +105,7 @@ func (e *Export) describeDomains() error {
 		if owner := e.catalog.Owners.Of(domain); owner.Site != "" {
 			return e.Site(owner.Site) != nil
 		}
-		return e.owners == nil || belowSite(domain)
+		return e.selection == nil || belowSite(domain)
 	}
 	e.KeepDomains(included)
 	for _, domain := range whole.MailGrants {
@@ -138,15 +130,29 @@ func (e *Export) describeDomains() error {
 	return cmp.Or(err, keysErr, accounts.EachMailSet(e.ctx, e.server, e.Account, (*dns.Zone).DropCopies))
 }
 
-// keepOnly leaves out what belongs to the other sites of the user of s. Whatever s may need stays in, and is named.
-func (e *Export) keepOnly(s *site.Site) (err error) {
-	if e.owners, err = sites.Owners(e.ctx, e.server, s); err != nil {
+// keepOnly leaves out what is not selected for one of several sites.
+func (e *Export) keepOnly(s *site.Site) error {
+	if e.selection == nil {
+		if err := e.selectAllNeeded(s); err != nil {
+			return err
+		}
+	}
+	all := e.dumped
+	e.sites = []*site.Site{s}
+	e.dumped = lists.Filter(all, func(of *site.Database) bool { return e.selection.TakesDatabase(of.Name) })
+	e.omitted = lists.Filter(all, func(of *site.Database) bool { return !e.selection.TakesDatabase(of.Name) })
+	return nil
+}
+
+// selectAllNeeded leaves out what belongs to the other sites of the user of s. Whatever s may need stays in, and is named.
+func (e *Export) selectAllNeeded(s *site.Site) error {
+	owners, err := sites.Owners(e.ctx, e.server, s)
+	if err != nil {
 		return err
 	}
-	e.sites = []*site.Site{s}
-	e.dumped, e.omitted = e.owners.Databases(s, ownership.Own, ownership.Shared, ownership.Unassigned), e.owners.Databases(s, ownership.Foreign)
+	e.selection = owners.Select(s, ownership.Choice{Unassigned: true})
 	note := func(text string, r ownership.Relation) {
-		if list := e.owners.List(s, r); len(list) > 0 {
+		if list := owners.List(s, r); len(list) > 0 {
 			e.Notes = append(e.Notes, text+": "+human.JoinAtMost(list, 20))
 		}
 	}
@@ -251,6 +257,5 @@ func (e *Export) writeDatabases(w *archive.Writer, scratch string) (skipped []st
 
 // skips reports whether a path in the user's directory is left out.
 func (e *Export) skips(name string) bool {
-	wanted := func(name string) bool { return e.owners == nil || e.owners.Of(e.sites[0], name) != ownership.Foreign }
-	return !ownership.IsContent(name) || !wanted(name) && !slices.ContainsFunc(e.owners.Below(name), wanted)
+	return !ownership.IsContent(name) || e.selection != nil && e.selection.Skips(name)
 }

@@ -3,8 +3,6 @@ package migrate
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -65,17 +63,9 @@ type Result struct {
 	Sites     []*site.Site // all that the archive describes, as they are here
 	Refreshed bool         // the account was imported before
 	Repeated  bool         // so was this very archive, and nothing was done
-	Items     []Item
+	Items     plan.Steps
 	Skipped   []string // what was not carried over, a sentence each
 	Notes     []string // where the replaced files and databases are
-}
-
-// Item is one part of an account.
-type Item struct {
-	Action string // "create", "refresh" or "keep"
-	Kind   string
-	Name   string
-	Detail string
 }
 
 // run is the import of one account.
@@ -117,7 +107,8 @@ func (m *Importer) importFrom(file string, r *run) (_ *Result, err error) {
 		progress := func(done, total int64) {
 			wait.Report(m.ctx, "%s of %s", human.Size(done), human.Size(max(done, total)))
 		}
-		stage, err = m.unpack(m.ctx, file, archive.Options{Skim: m.DryRun, Progress: progress})
+		skim := m.DryRun && r.op != reconcile.Clone // What a clone does depends on the content of the files.
+		stage, err = m.unpack(m.ctx, file, archive.Options{Skim: skim, Progress: progress})
 	}
 	if err == nil {
 		defer stage.Remove()
@@ -130,7 +121,9 @@ func (m *Importer) importFrom(file string, r *run) (_ *Result, err error) {
 	if err == nil && !m.Again {
 		if user, err := r.importedAs(); user != "" || err != nil {
 			m.Repeated = append(m.Repeated, r.SiteNames()...)
-			return &Result{User: user, Repeated: true, Items: []Item{{"keep", "user", user, "this archive was already imported"}}}, err
+			result := &Result{User: user, Repeated: true}
+			result.Items.Add("keep", "user", user, "this archive was already imported")
+			return result, err
 		}
 	}
 	defer r.removeMailStage()
@@ -201,7 +194,7 @@ func (r *run) staged(name ...string) string {
 
 // plan compares the archive with the account, adds the result to the executor's change, and lists it.
 func (r *run) plan(x *accounts.Executor) error {
-	a := &plan.Account{Origin: origin(r.Account.User, r.ID), CopyOf: r.copyOf, Inherits: r.known, HasFile: ownership.Tree{Dir: r.staged(archive.FilesDir)}.Has}
+	a := &plan.Account{Origin: sites.Origin(r.Account.User, r.ID), CopyOf: r.copyOf, Inherits: r.known, HasFile: ownership.Tree{Dir: r.staged(archive.FilesDir)}.Has}
 	user, err := r.earlierUser(a.Origin)
 	if err == nil && r.op == reconcile.Import {
 		err = r.checkRenamed(a.Origin)
@@ -244,11 +237,6 @@ func (r *run) plan(x *accounts.Executor) error {
 	}
 	r.list()
 	return nil
-}
-
-// origin identifies an account in later archives. One without an ID cannot be refreshed, since anyone could pose as it.
-func origin(user, id string) string {
-	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Append(nil, user, " ", cmp.Or(id, rand.Text()))))
 }
 
 // earlierUser returns the user whose account this run refreshes, or "".

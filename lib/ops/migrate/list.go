@@ -26,7 +26,7 @@ func (r *run) list() {
 			action = reconcile.Create
 		}
 		details = slices.DeleteFunc(details, func(text string) bool { return text == "" })
-		r.result.Items = append(r.result.Items, Item{action, kind, name, strings.Join(details, ", ")})
+		r.result.Items.Add(action, kind, name, strings.Join(details, ", "))
 	}
 	when := func(is bool, text string) string { return map[bool]string{true: text}[is] }
 	count := func(n int, one, many string) string { return when(n > 0, human.Count(n, one, many)) }

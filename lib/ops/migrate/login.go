@@ -78,6 +78,17 @@ func (l *logins) findPasswords(text []byte) map[string][]span {
 	return found
 }
 
+// mask returns a text in which the live passwords are overwritten. They keep their length, which serialized data needs.
+func (l *logins) mask(text []byte) []byte {
+	masked := slices.Clone(text)
+	for _, places := range l.findPasswords(text) {
+		for _, at := range places {
+			copy(masked[at.from:at.to], strings.Repeat("x", at.to-at.from))
+		}
+	}
+	return masked
+}
+
 // named returns the live databases that a text names.
 func (l *logins) named(text []byte) []string {
 	return slices.DeleteFunc(slices.Collect(maps.Keys(l.passwords)), func(name string) bool { return !ownership.NamesDatabase(text, name) })

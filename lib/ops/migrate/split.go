@@ -11,6 +11,7 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
+	"iwx/lib/ops/sites/lifecycle"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
@@ -19,53 +20,59 @@ import (
 	"iwx/lib/sys/lists"
 )
 
-// Split moves one of an account's sites to a new account, with its mail and zones. It suspends the site, clones it under
-// a provisional name, and then puts the clone in its place with one change. The old account keeps its files and
-// databases. If it is interrupted, the next run finishes the move, or else lifts the suspension.
-func (m *Importer) Split(s *site.Site, w await.Flags) (*Result, error) {
-	others, err := sites.OfUser(m.ctx, m.server, s)
-	if err == nil && len(others) == 1 {
-		if s.User == m.User {
-			return &Result{}, m.finishSplit(s, w)
-		}
-		err = fault.Hint(fault.New(fault.Failed, "%s is already the only site of account %s", s.Domain, s.User), "iwx-account show %s", s.User)
-	}
-	if err == nil {
-		err = site.CheckUser(m.User)
-	}
-	if err != nil {
-		return nil, err
-	}
-	result, err := m.move(s, w)
-	ctx := context.WithoutCancel(m.ctx)
-	if now, _ := sites.Find(ctx, m.server, s.Domain); now != nil && now.SuspendedForSplit {
-		err = errors.Join(err, m.suspend(ctx, s.Domain, false, await.Flags{}))
-	}
-	return result, err
-}
-
 // provisionalSuffix follows a site's domain in the name of the clone that will replace it.
 const provisionalSuffix = ".invalid"
 
-func (m *Importer) move(s *site.Site, w await.Flags) (*Result, error) {
-	provisional := s.Domain + provisionalSuffix
-	if earlier, _ := sites.Find(m.ctx, m.server, provisional); earlier != nil && earlier.User == m.User {
-		m.Again = true
-	} else if earlier != nil {
-		return nil, fault.Hint(fault.New(fault.Failed, "the move of %s to account %s is unfinished", s.Domain, earlier.User),
-			"finish it: iwx-account split %s %s\nor discard its copy: iwx-site delete --purge %s", s.Domain, earlier.User, provisional)
-	} else if _, err := plan.UserForCopy(m.ctx, m.server, s, provisional, m.User); err != nil {
+// Run moves the site to its new account. It suspends the site, copies the selection under a provisional name, and then
+// puts the copy in the site's place with one change. If it is interrupted, the next run starts over or finishes the move.
+func (m *Split) Run(w await.Flags) (*Result, error) {
+	if m.IsDone() {
+		return &Result{}, m.finishSplit(m.site, w)
+	}
+	result, err := m.move(w)
+	return result, errors.Join(err, m.liftSuspension())
+}
+
+// Rehearse makes the copy without putting it in place, and returns what is to be said about its files.
+func (m *Split) Rehearse() (*Result, error) {
+	if m.IsDone() || m.leftover { // The leftover has the names that the copy needs.
+		return &Result{}, nil
+	}
+	return m.copyTo(m.export, m.provisional())
+}
+
+func (m *Split) provisional() string { return m.site.Domain + provisionalSuffix }
+
+func (m *Split) move(w await.Flags) (*Result, error) {
+	if m.leftover { // It may have been made with another selection.
+		options := lifecycle.DeleteOptions{Purge: true, Yes: true, Timeout: w.Timeout}
+		if err := lifecycle.Delete(m.ctx, m.server, []string{m.provisional()}, options); err != nil {
+			return nil, err
+		}
+	}
+	if err := m.suspend(m.ctx, m.site.Domain, true, w); err != nil {
 		return nil, err
 	}
-	if err := m.suspend(m.ctx, s.Domain, true, w); err != nil {
-		return nil, err
-	}
-	m.moving = true
-	result, err := m.Clone(s, provisional)
+	// The settings may have changed while the administrator was reading the plan.
+	export, err := m.describe()
 	if err != nil {
 		return nil, err
 	}
-	return result, m.replaceWithClone(s.Domain, provisional, w)
+	result, err := m.copyTo(export, m.provisional())
+	if err != nil {
+		return nil, err
+	}
+	return result, m.replaceWithClone(m.site.Domain, m.provisional(), w)
+}
+
+// liftSuspension brings a site back online that a split has suspended and not moved.
+func (m *Split) liftSuspension() error {
+	ctx := context.WithoutCancel(m.ctx)
+	now, _ := sites.Find(ctx, m.server, m.site.Domain)
+	if now == nil || !now.SuspendedForSplit {
+		return nil
+	}
+	return m.suspend(ctx, now.Domain, false, await.Flags{})
 }
 
 // finishSplit does what an earlier run may have left undone after the site had moved.
@@ -115,7 +122,7 @@ func (m *Importer) suspend(ctx context.Context, domain string, suspended bool, w
 }
 
 // replaceWithClone gives a site the account and the database of its clone, and deletes that.
-func (m *Importer) replaceWithClone(domain, provisional string, w await.Flags) error {
+func (m *Split) replaceWithClone(domain, provisional string, w await.Flags) error {
 	editor, clone, err := cascade.LockSite(m.ctx, m.server, provisional)
 	if err != nil {
 		return err
@@ -134,7 +141,10 @@ func (m *Importer) replaceWithClone(domain, provisional string, w await.Flags) e
 	}
 	moved, staying := clone.Site, *others[1]
 	moved.Domain, moved.Aliases, moved.Certificate, moved.Challenges = row.Domain, row.Aliases, row.Certificate, row.Challenges
-	moved.Password, moved.Origin, moved.Keys = "", "", moved.Keys[:0] // The old account's logins must not open the new one.
+	moved.Origin = ""
+	if row.Keys != nil { // An empty list keeps sshd from reading an authorized_keys file that was copied.
+		moved.Keys = []string{}
+	}
 	moved.AccountSuspended = row.AccountSuspended
 	moved.SetSuspended(clone.Suspended || row.OwnSettings().Suspended && !row.SuspendedForSplit)
 	moved.OwnCrontab = string(movesOf(ownership.Tree{Site: &row.Site, Root: m.server.Root}, moved.Dir).apply([]byte(row.OwnCrontab)))
@@ -142,7 +152,6 @@ func (m *Importer) replaceWithClone(domain, provisional string, w await.Flags) e
 		p.Stopped = slices.ContainsFunc(row.Programs, func(old site.Program) bool { return old.Name == p.Name && old.Stopped })
 		return p
 	})
-	kept := row.DocumentRoot()
 	if own := row.OwnDatabase(); own != nil { // Other sites may use it.
 		server, err := database.Open(m.ctx, m.server)
 		if err != nil {
@@ -152,21 +161,19 @@ func (m *Importer) replaceWithClone(domain, provisional string, w await.Flags) e
 		if _, err := server.PutLogin(&site.Database{Name: own.Name, Password: server.Password(own), Site: &staying}); err != nil {
 			return err
 		}
-		kept += " and database " + own.Name
 	}
 
 	p := plan.New(m.ctx, editor)
 	clone.Deleted, clone.Database = true, ""
 	p.Change.Specs = []site.Spec{clone.Spec}
-	holdings, err := m.server.Store.Holdings(m.ctx)
-	if err := errors.Join(err, p.Put(moved), p.Put(staying)); err != nil {
+	if err := errors.Join(m.handover.AddTo(m.ctx, m.server, &p.Change.SiteChange), p.Put(moved), p.Put(staying)); err != nil {
 		return err
 	}
 	if err := p.CheckHtaccess(row, &p.Change.Specs[1]); err != nil {
 		return err
 	}
 	parts := []string{"site " + moved.Domain}
-	for _, held := range lists.Filter(holdings, func(held state.Holding) bool { return held.Site == moved.Domain }) {
+	for _, held := range m.handover.Moved {
 		p.Change.Assigned[held.Domain], parts = moved.User, append(parts, held.String())
 	}
 	seq, err := cascade.Commit(m.ctx, editor, p.Change, "moved "+strings.Join(parts, ", ")+" to account "+moved.User, w)
@@ -175,7 +182,12 @@ func (m *Importer) replaceWithClone(domain, provisional string, w await.Flags) e
 	}
 	sites.Verify(m.ctx, m.server, &moved)
 	sites.PauseDatabases(m.ctx, m.server, &staying)
-	m.server.Notef("account %s keeps the shared crontab, SSH keys, SFTP password and database users, and its copy of %s", staying.User, kept)
+	if p.Change.ChangesMail() {
+		if err := sites.ApplyMail(m.ctx, m.server, nil); err != nil {
+			m.server.Warnf("%s", fault.Message(err))
+		}
+	}
+	m.server.Notef("account %s still has the originals of what was copied; delete them once the site works", staying.User)
 	if moved.OwnCrontab != "" {
 		m.server.Hint("check that the site's jobs need no files or logins of the old account: iwx-site cron show --own " + moved.Domain)
 	}

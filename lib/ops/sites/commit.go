@@ -26,6 +26,7 @@ type Change struct {
 	state.SiteChange
 	NewHomes map[string]bool     // domains whose homes the change makes
 	Taken    map[string]Adoption // what sites take over, by domain; nil for nothing
+	Inherits map[string]string   // the deleted sites whose users the new sites take over, by domain
 	Warnings []string            // what works and is mostly a mistake, in a sentence each
 	Restart  bool                // the change only restarts the sites, which needs neither Varnish nor Redis
 	Restores bool                // the caller fills the new databases afterwards

@@ -88,6 +88,14 @@ func (e *Editor) Unlock() { e.lock.Close() }
 // Look returns an Editor without the lock, for plans that are not carried out.
 func Look(ctx context.Context, server *local.Server) (*Editor, error) { return open(ctx, server, nil) }
 
+// Begin is Lock, or for a dry run Look.
+func Begin(ctx context.Context, server *local.Server, dryRun bool, names ...string) (*Editor, error) {
+	if dryRun {
+		return Look(ctx, server)
+	}
+	return Lock(ctx, server, names...)
+}
+
 // open returns an Editor for the manager, with its web server and its applier. lock is nil if the Editor only
 // reads.
 func open(ctx context.Context, server *local.Server, lock *os.File) (*Editor, error) {

@@ -23,9 +23,10 @@ func Tool() cli.Tool {
 			"delete":  `iwx-account delete ann --purge`,
 			"dump":    `iwx-account dump ann`,
 			"apply":   `iwx-account apply --dry-run ann.toml`,
-			"split":   `iwx-account split shop.example shop`,
-			"assign":  `iwx-account assign ann example.net`,
-			"grant":   `iwx-account grant agency company.example`,
+			"split": `iwx-account split --dry-run shop.example shop
+				iwx-account split shop.example shop --with-path home/uploads`,
+			"assign": `iwx-account assign ann example.net`,
+			"grant":  `iwx-account grant agency company.example`,
 		},
 	}
 }

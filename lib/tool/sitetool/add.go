@@ -27,6 +27,7 @@ import (
 
 type addVerb struct {
 	plan.Settings
+	cli.Yes
 	From string `placeholder:"FILE" complete:"file" help:"Create a site for each line of a file, or - for standard input: a domain, followed by flags as NAME=VALUE, such as alias=www.example.org php=8.4 database."`
 	await.Flags
 	Domain string `arg:"" optional:"" help:"Domain name, which may be internationalized."`
@@ -55,7 +56,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return cmp.Or(wrong.Join(), err) // wrong flags before what the server lacks
 	}
-	ch, err := plan.NewSites(c, editor, requests)
+	ch, err := v.planSites(c, editor, requests)
 	if err != nil {
 		return err
 	}
@@ -76,6 +77,45 @@ func (v *addVerb) Run(c *cli.Context) error {
 		sites.Verify(c, server, &spec.Site)
 	}
 	return renewal.Await(c, server, ch.Specs, v.Flags)
+}
+
+// planSites plans the sites. One that takes over the user of a deleted site needs the administrator's consent. If nobody can
+// be asked, it starts out suspended, so that the earlier customer's files are not published.
+func (v *addVerb) planSites(c *cli.Context, editor *sites.Editor, requests []plan.Request) (*sites.Change, error) {
+	ch, err := plan.NewSites(c, editor, requests)
+	if err != nil || v.Yes.Yes {
+		return ch, err
+	}
+	var warnings []string
+	for i := range requests {
+		s := &requests[i].Site
+		former := ch.Inherits[s.Domain]
+		if former == "" {
+			continue
+		}
+		user, hasFiles := ch.Spec(s.Domain).User, !ch.NewHomes[s.Domain]
+		switch {
+		case c.CanAsk() && hasFiles:
+			err = c.Ask("user %s has the files and snapshots of the deleted site %s; publish them at %s, and give up restoring %[2]s?",
+				user, former, s.Domain)
+		case c.CanAsk():
+			err = c.Ask("user %s has the snapshots of the deleted site %s; give them to %s, and give up restoring %[2]s?",
+				user, former, s.Domain)
+		case hasFiles:
+			s.SetSuspended(true)
+			warnings = append(warnings, fmt.Sprintf("%s is suspended, because it has the files of %s; to publish them: iwx-site resume %[1]s",
+				s.Domain, former))
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if warnings == nil {
+		return ch, nil
+	}
+	ch, err = plan.NewSites(c, editor, requests)
+	ch.Warnings = append(ch.Warnings, warnings...)
+	return ch, err
 }
 
 // existingRules returns a warning for each new site whose files existed before, if their .htaccess denies

@@ -18,10 +18,12 @@ import (
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/lifecycle"
+	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/tool/preview"
 )
 
 type exportVerb struct {
@@ -106,7 +108,7 @@ type archiveFlags struct {
 // importedItem is a row of the plan of an import.
 type importedItem struct {
 	archive string
-	migrate.Item
+	plan.Step
 }
 
 // importArchives imports one account after another. One that fails does not stop the others.
@@ -166,7 +168,7 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 			rows = append(rows, importedItem{file, item})
 		}
 		for _, text := range result.Skipped {
-			rows = append(rows, importedItem{file, migrate.Item{Action: "skip", Detail: text}})
+			rows = append(rows, importedItem{file, plan.Step{Action: "skip", Detail: text}})
 		}
 		if result.Repeated && !v.DryRun {
 			c.Notef("skipped %s, which was already imported as user %s; to reset the account to it, add --again", file, result.User)
@@ -222,18 +224,24 @@ func finish(c *cli.Context, importer *migrate.Importer, w await.Flags) error {
 type cloneVerb struct {
 	User    string `placeholder:"NAME" help:"Name of the copy's user (default: derived from its domain)."`
 	Replace bool   `help:"Refresh an earlier copy: replace its files and databases, keeping their current state."`
+	DryRun  bool   `help:"Show what would be done, without changing anything."`
 	await.Flags
+	cli.Output
 	Domain string `arg:"" complete:"site" help:"The site to copy."`
 	Copy   string `arg:"" help:"Domain name of the copy, such as staging.example.org."`
 }
 
 // Run copies a site with its files and databases.
 func (v *cloneVerb) Run(c *cli.Context, server *local.Server) error {
+	if err := preview.Check(v.Output); err != nil {
+		return err
+	}
 	row, err := sites.Find(c, server, v.Domain)
 	if err != nil {
 		return err
 	}
-	importer, err := migrate.New(c, server, migrate.Options{User: v.User, Again: v.Replace, Options: accounts.Options{Await: v.Wanted()}})
+	options := migrate.Options{User: v.User, Again: v.Replace, Options: accounts.Options{Await: v.Wanted(), DryRun: v.DryRun}}
+	importer, err := migrate.New(c, server, options)
 	if err != nil {
 		return err
 	}
@@ -241,11 +249,19 @@ func (v *cloneVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	report(c, result, "copied site "+row.Domain+" to "+result.Sites[0].Domain+", user "+result.User)
-	return finish(c, importer, v.Flags)
+	steps := result.Items
+	for _, text := range result.Skipped {
+		steps.Add("skip", "", "", text)
+	}
+	return preview.Run(c, v.Output, v.DryRun, steps, func() error {
+		report(c, result, "copied site "+row.Domain+" to "+result.Sites[0].Domain+", user "+result.User)
+		return finish(c, importer, v.Flags)
+	})
 }
 
 type renameVerb struct {
+	cli.Output
+	DryRun  bool          `help:"Show what would be done, without changing anything."`
 	Timeout time.Duration `name:"wait-timeout" aliases:"timeout" default:"5m" placeholder:"TIME" help:"Maximum time to wait for the nodes."`
 	Domain  string        `arg:"" complete:"site" help:"The site's domain name."`
 	New     string        `arg:"" help:"Its new domain name."`
@@ -253,5 +269,9 @@ type renameVerb struct {
 
 // Run gives a site another domain, and waits until no node serves the old one.
 func (v *renameVerb) Run(c *cli.Context, server *local.Server) error {
-	return lifecycle.Rename(c, server, v.Domain, v.New, v.Timeout)
+	renaming, err := lifecycle.PlanRenaming(c, server, v.Domain, v.New, v.DryRun)
+	if err != nil {
+		return err
+	}
+	return preview.Run(c, v.Output, v.DryRun, renaming.Steps, func() error { return renaming.Run(c, v.Timeout) })
 }

@@ -95,7 +95,7 @@ func SetInWordPress(text []byte, original *site.Site, domain, docroot, dir strin
 // Follow gives the applications of a site its present address, and warns of the places that keep the old one. It is
 // needed after a rename, and after a rollback to the time before one. gone is the site with the names that it has lost.
 func Follow(ctx context.Context, server *local.Server, gone, renamed *site.Site) {
-	changed, left, wordPress, err := update(ctx, server, gone, renamed)
+	changed, left, wordPress, err := update(ctx, server, gone, renamed, renamed.Domain, overwrite)
 	if err != nil {
 		server.Warnf("the site's files may still contain the old address: %s", err)
 	} else if changed != nil {
@@ -109,6 +109,17 @@ func Follow(ctx context.Context, server *local.Server, gone, renamed *site.Site)
 		server.Hint(fmt.Sprintf("with WP-CLI: iwx-site run %s -- wp %s search-replace --regex %s '//${1}%[1]s'", renamed.Domain,
 			queue.Quote("--path="+path.Join(renamed.Dir, dir)), queue.Quote(`//(www\.)?`+regexp.QuoteMeta(gone.Domain)+`(?![\w.-])`)))
 	}
+}
+
+// Preview is Follow before a rename of the site s to domain, without any change. It returns the files that Follow will
+// change, and the places that will keep the old address.
+func Preview(ctx context.Context, server *local.Server, gone, s *site.Site, domain string) (changed, left []string, err error) {
+	skip := func(*os.Root, string, []byte) error { return nil }
+	changed, left, wordPress, err := update(ctx, server, gone, s, domain, skip)
+	for _, dir := range wordPress {
+		left = append(left, "the database of WordPress in "+dir)
+	}
+	return changed, append(left, settingsWith(ctx, server, gone, s)...), err
 }
 
 // settingsWith names the settings of a user that mention the names which a site has given up.
@@ -140,7 +151,8 @@ func settingsWith(ctx context.Context, server *local.Server, gone, renamed *site
 // update changes the address that cloning has written into the files of a site, after that site was renamed. It
 // returns the files that it has changed, and those whose address the customer has set, which it leaves alone. wordPress
 // has the directories of the installations that were not cloned, whose databases have the old address.
-func update(ctx context.Context, server *local.Server, old, renamed *site.Site) (changed, left, wordPress []string, err error) {
+func update(ctx context.Context, server *local.Server, old, renamed *site.Site, domain string,
+	write func(in *os.Root, name string, text []byte) error) (changed, left, wordPress []string, err error) {
 	owners, err := sites.Owners(ctx, server, renamed)
 	if err != nil {
 		return nil, nil, nil, err
@@ -155,10 +167,10 @@ func update(ctx context.Context, server *local.Server, old, renamed *site.Site) 
 			return ctx.Err()
 		}
 		text := ownership.ReadText(in, e.Name(), MaxFile)
-		moved := moveAddress(text, old, renamed.Domain)
+		moved := moveAddress(text, old, domain)
 		if !bytes.Equal(moved, text) && bytes.Contains(text, []byte(addressMark)) {
 			changed = append(changed, name)
-			return overwrite(in, e.Name(), moved)
+			return write(in, e.Name(), moved)
 		}
 		if Pattern(old).Match(text) {
 			left = append(left, name)

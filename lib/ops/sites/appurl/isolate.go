@@ -53,6 +53,21 @@ func Isolate(ctx context.Context, tree ownership.Tree) (notes, reasons []string,
 	return notes, reasons, err
 }
 
+// Services returns the caches, queues and similar services that a user's files put to use, by file. It only reads.
+func Services(ctx context.Context, tree ownership.Tree) (map[string]string, error) {
+	found := map[string]string{}
+	err := ownership.EachSetting(ctx, tree, func(_ *os.Root, name string, text []byte) {
+		service := serviceIn(name, text)
+		if isObjectCache(tree, name) {
+			service = "an object cache"
+		}
+		if service != "" {
+			found[name] = service
+		}
+	})
+	return found, err
+}
+
 // serviceIn returns a service that a file puts to use, or "".
 func serviceIn(name string, text []byte) string {
 	if settingsFile().MatchString(name) {

@@ -82,7 +82,12 @@ func NoteLogin(server *local.Server, of *site.Database) {
 
 // LockSite locks the sites, and returns the one with that name. It fails if the site is being deleted.
 func LockSite(ctx context.Context, server *local.Server, name string) (*sites.Editor, *state.SiteRow, error) {
-	editor, err := sites.Lock(ctx, server, name)
+	return BeginSite(ctx, server, name, false)
+}
+
+// BeginSite is LockSite, except that a dry run takes no lock.
+func BeginSite(ctx context.Context, server *local.Server, name string, dryRun bool) (*sites.Editor, *state.SiteRow, error) {
+	editor, err := sites.Begin(ctx, server, dryRun, name)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -8,13 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"iwx/lib/dns"
-	"iwx/lib/inventory"
 	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/nodestatus/await"
-	dnsops "iwx/lib/ops/dns"
-	mailops "iwx/lib/ops/mail"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/plan"
@@ -94,9 +90,9 @@ func FindAccount(ctx context.Context, server *local.Server, user string) (*Accou
 	return nil, fault.Hint(err, "iwx-account list")
 }
 
-// lockAccount locks the sites, and returns an account, with an error if it has none.
-func lockAccount(ctx context.Context, server *local.Server, user string) (*sites.Editor, *Account, error) {
-	editor, err := sites.Lock(ctx, server)
+// lockAccount locks the sites unless this is a dry run, and returns an account, with an error if it has none.
+func lockAccount(ctx context.Context, server *local.Server, user string, dryRun bool) (*sites.Editor, *Account, error) {
+	editor, err := sites.Begin(ctx, server, dryRun)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -110,7 +106,7 @@ func lockAccount(ctx context.Context, server *local.Server, user string) (*sites
 // Suspend sets or lifts the suspension of a whole account. Sites and mailboxes that are suspended by themselves stay so.
 // Repeating it completes an interrupted run.
 func Suspend(ctx context.Context, server *local.Server, user string, suspended bool, w await.Flags) error {
-	editor, a, err := lockAccount(ctx, server, user)
+	editor, a, err := lockAccount(ctx, server, user, false)
 	done := "resumed"
 	if suspended {
 		done = "suspended"
@@ -183,112 +179,4 @@ func (a *Account) SuspendedParts(addresses []mail.Address) (names []string) {
 		}
 	}
 	return names
-}
-
-// Assign gives an account the zone, mail and keys of a domain.
-func Assign(ctx context.Context, server *local.Server, user, name string) error {
-	domain, err := site.ParseDomain(name)
-	if err != nil {
-		return err
-	}
-	editor, a, err := lockAccount(ctx, server, user)
-	if err != nil {
-		return err
-	}
-	holdings, err := server.Store.Holdings(ctx)
-	if holdings = lists.Filter(holdings, func(held state.Holding) bool { return held.Domain == domain }); holdings == nil {
-		return cmp.Or(err, fault.Hint(fault.New(fault.Failed, "%s has neither mail nor DNS records of its own", domain), "iwx-mail domain list\niwx-dns list"))
-	}
-	if _, err := editor.Save(ctx, &state.SiteChange{Assigned: map[string]string{domain: user}}); err != nil {
-		return err
-	}
-	server.Notef("account %s now has %s", user, lists.Join(holdings, ", ", state.Holding.String))
-	return sites.EnforceSuspension(ctx, server, a.Sites[0])
-}
-
-// DeleteAccount deletes all sites and holdings of an account. Restoring its sites brings the holdings back.
-func DeleteAccount(ctx context.Context, server *local.Server, user string, o DeleteOptions) error {
-	if _, err := FindAccount(ctx, server, user); err != nil {
-		return err
-	}
-	editor, err := sites.Lock(ctx, server)
-	if err != nil {
-		return err
-	}
-	a, err := FindAccount(ctx, server, user)
-	if errors.Is(err, errNoAccount) {
-		server.Notef("completed the earlier deletion of account %s", user)
-		return nil
-	} else if err != nil {
-		return err
-	}
-	change := state.SiteChange{Purge: o.Purge, DeletedAccounts: []string{user}}
-	if _, err := releaseZones(ctx, server, a.Rows, &change); err != nil {
-		return err
-	}
-	if err := a.checkHoldings(ctx, server); err != nil {
-		return err
-	}
-	parts := slices.Concat(
-		lists.Map(a.Rows, func(row state.SiteRow) string { return "site " + row.Domain }),
-		lists.Map(site.AllDatabases(a.Sites), func(d *site.Database) string { return "database " + d.Name }),
-		lists.Map(a.DatabaseUsers, func(u site.DatabaseUser) string { return "database user " + u.Name }))
-	question, result := "its files and messages are kept", "its files and messages were kept"
-	if o.Purge {
-		question, result = "all its files and messages too", "its files and messages were purged"
-	}
-	if !o.Yes {
-		all := slices.Concat(parts, lists.Map(a.Holdings, state.Holding.String))
-		if err := server.Ask("delete account %s with %s (%s)?", user, strings.Join(all, ", "), question); err != nil {
-			return err
-		}
-	}
-	seq, err := editor.Delete(ctx, a.Rows, change)
-	if err != nil {
-		return err
-	}
-	mailops.HoldQueued(ctx, server, mailSenders(a.Rows, a.Holdings))
-	err = errors.Join(a.closeMail(ctx, server, o.Purge), finishDeletion(ctx, editor, a.Rows, seq, "account "+user, o.Timeout))
-	if err != nil {
-		return err
-	}
-	server.Notef("deleted %s; %s", strings.Join(slices.Insert(parts, 0, "account "+user), ", "), result)
-	if left, _ := FindAccount(ctx, server, user); left != nil && left.Holdings != nil {
-		server.Warnf("kept what the sites of other accounts depend on: %s", lists.Join(left.Holdings, ", ", state.Holding.String))
-	}
-	return nil
-}
-
-// checkHoldings fails if a signed zone of the account cannot end yet, and warns of other addresses that lead to its mail.
-func (a *Account) checkHoldings(ctx context.Context, server *local.Server) error {
-	directory, err := server.Store.MailAsEntered(ctx)
-	if err != nil {
-		return err
-	}
-	own := lists.Set(sites.MailDomains(a.Holdings))
-	for _, address := range directory.Addresses {
-		for _, to := range address.Targets() {
-			if own[mail.Domain(to)] && !own[mail.Domain(address.Name)] {
-				server.Warnf("%s passes its mail on to %s, which is deleted with account %s", address.Name, to, a.User)
-			}
-		}
-	}
-	zones := lists.Filter(a.Holdings, func(held state.Holding) bool {
-		stays := slices.ContainsFunc(server.Config.DNS.Names(), func(name string) bool { return dns.Within(name, held.Domain) })
-		return held.Part.Name == inventory.ZoneKey && !stays
-	})
-	return dnsops.CheckDispensable(ctx, server, lists.Map(zones, func(held state.Holding) string { return held.Domain })...)
-}
-
-// closeMail ends the mail sessions of a deleted account, and with purge deletes its messages.
-func (a *Account) closeMail(ctx context.Context, server *local.Server, purge bool) error {
-	domains := sites.MailDomains(a.Holdings)
-	if domains == nil {
-		return nil
-	}
-	err := sites.ApplyMail(ctx, server, domains)
-	if purge {
-		err = errors.Join(err, sites.PurgeMail(server, domains))
-	}
-	return err
 }

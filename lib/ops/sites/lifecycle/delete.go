@@ -5,6 +5,7 @@ package lifecycle
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +18,7 @@ import (
 	mailops "iwx/lib/ops/mail"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/ownership"
+	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -24,102 +26,218 @@ import (
 	"iwx/lib/sys/lists"
 )
 
-// DeleteOptions are the options of Delete.
+// DeleteOptions are the options of a deletion.
 type DeleteOptions struct {
 	Purge   bool          // also delete the files, and keep no dumps
 	Yes     bool          // do not ask
+	DryRun  bool          // the plan will not be run, so it needs no lock
 	Timeout time.Duration // how long to wait for the nodes
 }
 
-// Delete takes sites out of the cluster: first on the nodes, then on the manager. If it is cut short, the next call
-// finishes the work.
+// A Deletion is the plan to take sites out of the cluster.
+type Deletion struct {
+	Steps plan.Steps
+
+	options   DeleteOptions
+	editor    *sites.Editor
+	rows      []state.SiteRow
+	change    state.SiteChange
+	zoneNotes []string
+	holdings  []state.Holding // of the whole cluster, before the deletion
+	staying   []*site.Site    // one deleted site of each account that has others
+	kept      []string        // a warning for each purged site that leaves something to its account
+}
+
+// Delete plans the deletion of sites, runs it, and unlocks the sites.
 func Delete(ctx context.Context, server *local.Server, domains []string, o DeleteOptions) error {
-	editor, err := sites.Lock(ctx, server, domains...)
+	deletion, err := PlanDeletion(ctx, server, domains, o)
 	if err != nil {
 		return err
 	}
-	var rows []state.SiteRow
+	defer deletion.editor.Unlock()
+	return deletion.Run(ctx)
+}
+
+// PlanDeletion plans to delete sites. It locks the sites, unless this is a dry run.
+func PlanDeletion(ctx context.Context, server *local.Server, domains []string, o DeleteOptions) (*Deletion, error) {
+	editor, err := sites.Begin(ctx, server, o.DryRun, domains...)
+	if err != nil {
+		return nil, err
+	}
+	d := &Deletion{options: o, editor: editor, change: state.SiteChange{Purge: o.Purge}}
 	chosen := map[string]bool{}
 	for _, name := range domains {
 		row, err := sites.Find(ctx, server, name)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if !chosen[row.Domain] {
-			rows = append(rows, *row)
+			d.rows = append(d.rows, *row)
 		}
 		chosen[row.Domain] = true
 	}
-	what, homes := human.Count(len(rows), "site", "sites"), "the homes"
-	if len(rows) == 1 {
-		what, homes = "site "+rows[0].Domain, "the home"
-	}
-	staying := map[string]*site.Site{}        // one deleted site of each account that has others
-	purged := map[*site.Site]*ownership.Map{} // the sites whose user stays
-	for i := range rows {
-		list, err := sites.OfUser(ctx, server, &rows[i].Site)
-		if err != nil {
-			return err
-		}
-		if slices.ContainsFunc(list, func(s *site.Site) bool { return !chosen[s.Domain] }) { // the home stays for those
-			homes = map[bool]string{true: "its files", false: "their files"}[len(rows) == 1]
-			s := &rows[i].Site
-			staying[s.User] = s
-			owners := OwnersOrNone(ctx, server, s)
-			if slices.Contains(database.Names(owners.Databases(s, ownership.Shared)), s.Database) {
-				server.Warnf("database %s is dropped with %s, but another site uses it too", s.Database, s.Domain)
-			}
-			if o.Purge {
-				purged[s] = owners
-			}
+	byUser := lists.Group(sitesOf(d.rows), func(s *site.Site) string { return s.User })
+	for _, user := range slices.Sorted(maps.Keys(byUser)) {
+		if err := d.planUser(ctx, byUser[user], chosen); err != nil {
+			return nil, err
 		}
 	}
-	holdings, err := server.Store.Holdings(ctx)
+
+	d.zoneNotes, err = releaseZones(ctx, server, d.rows, &d.change)
+	if err != nil {
+		return nil, err
+	}
+	d.holdings, err = server.Store.Holdings(ctx)
+	if err != nil {
+		return nil, err
+	}
+	after, err := rehearse(ctx, server, withDeleted(d.change, d.rows))
+	if err != nil {
+		return nil, err
+	}
+	copies, err := CopySteps(ctx, server, sitesOf(d.rows))
+	if err != nil {
+		return nil, err
+	}
+	isOfChosen := func(held state.Holding) bool { return chosen[held.Site] }
+	d.Steps = slices.Concat(d.Steps, holdingSteps(d.holdings, after, isOfChosen), copies)
+	return d, nil
+}
+
+// planUser plans the deletion of some or all sites of one user.
+func (d *Deletion) planUser(ctx context.Context, going []*site.Site, chosen map[string]bool) error {
+	server := d.editor.Server
+	all, err := sites.OfUser(ctx, server, going[0])
 	if err != nil {
 		return err
 	}
-	change := state.SiteChange{Purge: o.Purge}
-	zoneNotes, err := releaseZones(ctx, server, rows, &change)
-	if err != nil {
-		return err
+	remaining := lists.Filter(all, func(s *site.Site) bool { return !chosen[s.Domain] })
+	d.Steps = append(d.Steps, deletionSteps(going, remaining, d.options.Purge)...)
+	if remaining == nil {
+		return nil
 	}
+	d.staying = append(d.staying, going[0])
+	for _, s := range going {
+		owners := OwnersOrNone(ctx, server, s)
+		if slices.Contains(database.Names(owners.Databases(s, ownership.Shared)), s.Database) {
+			server.Warnf("database %s is dropped with %s, but another site uses it too", s.Database, s.Domain)
+		}
+		kept := keptByPurge(server, s, owners)
+		if d.options.Purge && len(kept) > 0 {
+			d.Steps.Add("keep", "data", "of "+s.Domain, strings.Join(kept, ", "))
+			d.kept = append(d.kept, fmt.Sprintf("%s also used these, which user %s keeps: %s", s.Domain, s.User, human.JoinAtMost(kept, 10)))
+		}
+	}
+	return nil
+}
+
+// deletionSteps lists what goes with some sites of one user, who keeps the remaining ones.
+func deletionSteps(going, remaining []*site.Site, purge bool) (steps plan.Steps) {
+	files, dump := "keep", "a last dump is kept"
+	if purge {
+		files, dump = "delete", "without a dump"
+	}
+	for _, s := range going {
+		steps.Add("delete", "site", s.Domain, strings.Join(s.Aliases, ", "))
+	}
+	needed := database.Names(site.AllDatabases(remaining))
+	for _, name := range database.Names(site.AllDatabases(going)) {
+		if !slices.Contains(needed, name) {
+			steps.Add("delete", "database", name, dump)
+		}
+	}
+	account := going[0].Account
+	if len(remaining) == 0 {
+		for _, u := range account.DatabaseUsers {
+			steps.Add("delete", "database user", u.Name, "")
+		}
+		steps.Add("delete", "user", account.User, "with its keys, passwords and cron jobs")
+		steps.Add(files, "path", account.Dir, "")
+		return steps
+	}
+
+	steps.Add("keep", "user", account.User, "has other sites")
+	roots := lists.Map(remaining, (*site.Site).RelativeRoot)
+	for _, s := range going {
+		nested, isShared := site.Spared(s.RelativeRoot(), roots)
+		switch {
+		case isShared:
+			steps.Add("keep", "path", s.DocumentRoot(), "another site serves it too")
+		case purge && nested != nil:
+			steps.Add(files, "path", s.DocumentRoot(), "except for other sites in "+strings.Join(nested, ", "))
+		default:
+			steps.Add(files, "path", s.DocumentRoot(), "")
+		}
+	}
+	return steps
+}
+
+// Run deletes the sites: first on the nodes, then on the manager. If it is cut short, the next deletion finishes the
+// work.
+func (d *Deletion) Run(ctx context.Context) error {
+	server, editor, rows := d.editor.Server, d.editor, d.rows
+	what, homes := d.describe()
 	inQuestion, inResult := ", and keep "+homes, ", and kept "+homes
-	if o.Purge {
+	if d.options.Purge {
 		inQuestion, inResult = " and "+homes, " and "+homes
 	}
-	if !o.Yes {
-		err = server.Ask("delete %s%s?", what, inQuestion)
-	}
-	if err != nil {
+	server.WarnAll(d.Steps.Warnings())
+	if err := server.Confirm(d.options.Yes, "delete %s%s?", what, inQuestion); err != nil {
 		return err
 	}
 
-	lastSeq, err := editor.Delete(ctx, rows, change)
-	if err == nil {
-		for _, note := range zoneNotes {
-			server.Notef("%s", note)
-		}
-		mailops.HoldQueued(ctx, server, mailSenders(rows, nil))
-		err = finishDeletion(ctx, editor, rows, lastSeq, what, o.Timeout)
-	}
+	lastSeq, err := editor.Delete(ctx, rows, d.change)
 	if err != nil {
 		return err
 	}
-	server.Notef("deleted %s%s", what, inResult)
-	if err := noteLost(ctx, server, rows, holdings); err != nil {
+	for _, note := range d.zoneNotes {
+		server.Notef("%s", note)
+	}
+	mailops.HoldQueued(ctx, server, mailSenders(rows, nil))
+	if err := finishDeletion(ctx, editor, rows, lastSeq, what, d.options.Timeout); err != nil {
 		return err
 	}
-	for _, s := range staying {
+	server.Notef("deleted %s%s", what, inResult)
+	if err := noteLost(ctx, server, rows, d.holdings); err != nil {
+		return err
+	}
+	for _, s := range d.staying {
 		sites.Verify(ctx, server, s)
 	}
-	for s, owners := range purged {
-		noteKept(server, s, owners)
-	}
-	for _, name := range sites.MailDomains(lists.Filter(holdings, func(held state.Holding) bool { return chosen[held.Site] })) {
+	server.WarnAll(d.kept)
+	deleted := lists.Set(site.Domains(sitesOf(rows)))
+	for _, name := range sites.MailDomains(lists.Filter(d.holdings, func(held state.Holding) bool { return deleted[held.Site] })) {
 		server.Warnf("mail domain %s was not deleted: any addresses and logins in it still work", name)
 		server.Hint("to delete it: iwx-mail domain delete " + name)
 	}
 	return nil
+}
+
+// describe returns the words for the sites and for their files.
+func (d *Deletion) describe() (what, homes string) {
+	switch {
+	case len(d.rows) == 1 && d.staying == nil:
+		return "site " + d.rows[0].Domain, "the home"
+	case len(d.rows) == 1:
+		return "site " + d.rows[0].Domain, "its files"
+	case d.staying == nil:
+		return human.Count(len(d.rows), "site", "sites"), "the homes"
+	}
+	return human.Count(len(d.rows), "site", "sites"), "their files"
+}
+
+// sitesOf returns the sites of some rows, including those that are being deleted.
+func sitesOf(rows []state.SiteRow) []*site.Site {
+	return lists.Map(rows, func(row state.SiteRow) *site.Site { return &row.Site })
+}
+
+// withDeleted returns the change with the deletion of some sites, as sites.Editor.Delete saves it.
+func withDeleted(change state.SiteChange, rows []state.SiteRow) state.SiteChange {
+	for _, row := range rows {
+		row.Deleted = true
+		change.Specs = append(change.Specs, row.Spec)
+	}
+	return change
 }
 
 // releaseZones is dnsops.Release for sites that are about to be deleted.
@@ -149,7 +267,7 @@ func finishDeletion(ctx context.Context, editor *sites.Editor, rows []state.Site
 // noteLost names the databases and DNS records that have gone with deleted sites. before has the earlier holdings.
 func noteLost(ctx context.Context, server *local.Server, rows []state.SiteRow, before []state.Holding) error {
 	var lost []string
-	for _, d := range site.AllDatabases(lists.Map(rows, func(row state.SiteRow) *site.Site { return &row.Site })) {
+	for _, d := range site.AllDatabases(sitesOf(rows)) {
 		left, err := server.Store.SitesOfUser(ctx, d.Site.UID)
 		if err != nil {
 			return err
@@ -171,15 +289,12 @@ func noteLost(ctx context.Context, server *local.Server, rows []state.SiteRow, b
 	return err
 }
 
-// noteKept lists what a purge has left of a site whose user has other sites.
-func noteKept(server *local.Server, s *site.Site, owners *ownership.Map) {
+// keptByPurge lists what a purge leaves of a site whose user has other sites.
+func keptByPurge(server *local.Server, s *site.Site, owners *ownership.Map) []string {
 	root, links := ownership.Live(server.Root, s).Resolve(s.RelativeRoot())
-	kept := slices.DeleteFunc(slices.Concat(owners.List(s, ownership.Own), owners.List(s, ownership.Shared)), func(name string) bool {
+	return slices.DeleteFunc(slices.Concat(owners.List(s, ownership.Own), owners.List(s, ownership.Shared)), func(name string) bool {
 		return name == "database "+s.Database || name == root && links == nil && owners.Of(s, root) == ownership.Own
 	})
-	if len(kept) > 0 {
-		server.Warnf("%s also used these, which user %s keeps: %s", s.Domain, s.User, human.JoinAtMost(kept, 10))
-	}
 }
 
 // OwnersOrNone is sites.Owners for verbs that only report the result. It warns of an error, and returns an empty map.

@@ -17,7 +17,7 @@ func Grant(ctx context.Context, server *local.Server, user string, names []strin
 	if err != nil {
 		return err
 	}
-	editor, account, err := lockAccount(ctx, server, user)
+	editor, account, err := lockAccount(ctx, server, user, false)
 	if err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func Revoke(ctx context.Context, server *local.Server, user string, names []stri
 	if err != nil {
 		return err
 	}
-	editor, account, err := lockAccount(ctx, server, user)
+	editor, account, err := lockAccount(ctx, server, user, false)
 	if err != nil {
 		return err
 	}

@@ -23,6 +23,24 @@ type view struct {
 	*Map
 	Tree
 	pending []string // the paths to search
+	leaving bool     // see FindForNewOwner
+}
+
+// mayClaim reports whether the site can get a path that its settings do not assign to it. The home itself and its hidden
+// files, such as .ssh, stay with their user.
+func (v *view) mayClaim(name string) bool {
+	isPersonal := name == site.HomeName || strings.HasPrefix(name, site.HomeName+"/.")
+	return !v.leaving || !isPersonal
+}
+
+// isUsersOwn reports whether the user has replaced a login file with another, which may have any password.
+func (v *view) isUsersOwn(name string) bool {
+	root, err := os.OpenRoot(v.Dir)
+	if err != nil {
+		return false
+	}
+	defer root.Close()
+	return v.Has(name) && !bytes.Contains(ReadText(root, name, searchSize), []byte(database.LoginMark))
 }
 
 // claimConfigured claims what the site's settings name. By default, a user's only site has everything.
@@ -67,7 +85,7 @@ func (v *view) claimApplication() {
 	}
 	resolved, links := v.Resolve(s.RelativeRoot())
 	for _, p := range s.Programs {
-		if dir, via := v.Resolve(p.Directory); p.Directory != "" && dir != "" {
+		if dir, via := v.Resolve(p.Directory); p.Directory != "" && dir != "" && v.mayClaim(dir) {
 			for _, name := range append(via, dir) {
 				v.paths.add(name, s.Domain, conventional)
 				links = append(links, name)
@@ -132,6 +150,8 @@ func (v *view) search(ctx context.Context, settled *Map) error {
 			case settled.Of(v.Site, name) == Foreign, slices.Contains(v.pending, name), strings.Count(name, "/") > searchDepth,
 				notSettings().MatchString(e.Name()) && e.Type() != fs.ModeSymlink:
 				return fs.SkipDir
+			case e.Type() == fs.ModeSymlink && v.leaving:
+				v.links[name], _ = v.Resolve(name)
 			case e.Type() == fs.ModeSymlink:
 				v.follow(settled, name)
 			case e.Type().IsRegular() && !IsRecord(name):
@@ -175,7 +195,7 @@ func (v *view) read(settled *Map, name string, text []byte) {
 func (v *view) follow(settled *Map, name string) {
 	target, _ := v.Resolve(name)
 	top, _, nested := strings.Cut(target, "/")
-	if !nested || !IsContent(target) || !v.Has(target) ||
+	if !nested || !IsContent(target) || !v.Has(target) || !v.mayClaim(target) ||
 		settled.Below(target) != nil || len(v.pending) > searchReferences {
 		return
 	}

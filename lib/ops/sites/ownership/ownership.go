@@ -74,6 +74,7 @@ type Map struct {
 	all              []*site.Database
 	logins           []string // the files that iwx writes for them
 	unassigned       []string
+	links            map[string]string // the targets of the symbolic links that made no claim
 }
 
 // Find examines the files of all sites of one user, on the server whose --root is root. If there is more than one
@@ -82,7 +83,17 @@ type Map struct {
 // snapshot is "", or a restored copy of the user's directory. The first site is then judged by that copy alone,
 // because an intruder may have changed its live files.
 func Find(ctx context.Context, root string, sites []*site.Site, snapshot string) (*Map, error) {
-	m := &Map{paths: claims{}, databases: claims{}, all: site.AllDatabases(sites)}
+	return find(ctx, root, sites, snapshot, false)
+}
+
+// FindForNewOwner is Find for a first site that is about to leave its account. Weak evidence is not enough for that
+// site: it gets nothing merely because a symbolic link leads there, and none of the user's personal files.
+func FindForNewOwner(ctx context.Context, root string, sites []*site.Site) (*Map, error) {
+	return find(ctx, root, sites, "", true)
+}
+
+func find(ctx context.Context, root string, sites []*site.Site, snapshot string, leaving bool) (*Map, error) {
+	m := &Map{paths: claims{}, databases: claims{}, all: site.AllDatabases(sites), links: map[string]string{}}
 	var views []*view
 	for i, s := range sites {
 		if snapshot != "" {
@@ -92,6 +103,7 @@ func Find(ctx context.Context, root string, sites []*site.Site, snapshot string)
 			views = append(views, &view{Map: m, Tree: Live(root, s)})
 		}
 	}
+	views[0].leaving = leaving
 	alone := len(sites) == 1
 	for _, v := range views {
 		v.claimConfigured(alone)
@@ -114,6 +126,9 @@ func Find(ctx context.Context, root string, sites []*site.Site, snapshot string)
 	}
 	for _, of := range m.all {
 		for _, name := range database.LoginFiles(of) {
+			if leaving && views[0].isUsersOwn(name) {
+				continue
+			}
 			if m.logins = append(m.logins, name); m.databases[of.Name].domains != nil {
 				m.paths[name] = m.databases[of.Name]
 			}
@@ -134,8 +149,11 @@ func (m *Map) findUnassigned(t Tree, name string) {
 	case path.Dir(name) == "." || t.IsDir(name) && m.Below(name) != nil:
 		entries, _ := os.ReadDir(filepath.Join(t.Dir, name)) // it may be missing
 		for _, e := range entries {
-			if e.Type() != fs.ModeSymlink { // a shortcut such as home/public_html holds no data
-				m.findUnassigned(t, path.Join(name, e.Name()))
+			entry := path.Join(name, e.Name())
+			if e.Type() == fs.ModeSymlink { // a shortcut such as home/public_html holds no data
+				m.links[entry], _ = t.Resolve(entry)
+			} else {
+				m.findUnassigned(t, entry)
 			}
 		}
 	default:

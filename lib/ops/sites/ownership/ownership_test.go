@@ -52,18 +52,7 @@ func TestFind(t *testing.T) {
 			if second.Domain, second.Docroot = "b.example", c.second; c.edit != nil {
 				c.edit(&first)
 			}
-			for name, text := range c.files {
-				name = filepath.Join(first.Dir, name)
-				err := os.MkdirAll(filepath.Dir(name), 0o700)
-				if target, isLink := strings.CutPrefix(text, "-> "); err == nil && isLink {
-					err = os.Symlink(target, name)
-				} else if err == nil {
-					err = os.WriteFile(name, []byte(text), 0o600)
-				}
-				if err != nil {
-					t.Fatal(err)
-				}
-			}
+			writeFiles(t, first.Dir, c.files)
 			for _, order := range [][]*site.Site{{&first, &second}, {&second, &first}} {
 				m, err := Find(t.Context(), "", order, "")
 				if err != nil {
@@ -78,5 +67,22 @@ func TestFind(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// writeFiles creates files in dir. A text that begins with "-> " makes a link.
+func writeFiles(t *testing.T, dir string, files map[string]string) {
+	t.Helper()
+	for name, text := range files {
+		name = filepath.Join(dir, name)
+		err := os.MkdirAll(filepath.Dir(name), 0o700)
+		if target, isLink := strings.CutPrefix(text, "-> "); err == nil && isLink {
+			err = os.Symlink(target, name)
+		} else if err == nil {
+			err = os.WriteFile(name, []byte(text), 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
 }

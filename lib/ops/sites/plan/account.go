@@ -262,8 +262,8 @@ func (p *Plan) putIfChanged(a *Account, s site.Site, row *state.SiteRow) error {
 
 // UserForCopy returns the name of the user for the copy of a site: name, or if that is "" one that is derived from
 // the domain. It fails if the domain or the name is taken, so that nothing is copied in vain.
-func UserForCopy(ctx context.Context, server *local.Server, original *site.Site, domain, name string) (string, error) {
-	editor, err := sites.Lock(ctx, server) // This removes the user that a killed clone has left.
+func UserForCopy(ctx context.Context, server *local.Server, original *site.Site, domain, name string, dryRun bool) (string, error) {
+	editor, err := sites.Begin(ctx, server, dryRun) // The lock removes the user that a killed clone has left.
 	if err != nil {
 		return "", err
 	}

@@ -75,6 +75,7 @@ func NewSites(ctx context.Context, editor *sites.Editor, requests []Request) (*s
 func New(ctx context.Context, editor *sites.Editor) *Plan {
 	first, last := editor.Config.Site.UIDs()
 	p := &Plan{editor: editor, ctx: ctx, uids: site.UIDs{First: first, Last: last}, names: map[string]string{}, added: map[string]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
+	p.Change.Inherits = map[string]string{}
 	p.Change.Certificates, p.Change.Assigned = map[string][]byte{}, map[string]string{}
 	return p
 }

@@ -67,7 +67,9 @@ func (p *Plan) newUser(s *site.Site, name string) (err error) {
 		return err
 	}
 	if former != nil && (own == nil || own.User != name) {
-		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("%s takes over user %s from the deleted site %s, along with any remaining files and snapshots", s.Domain, name, former.Domain))
+		p.Change.Inherits[s.Domain] = former.Domain
+		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("%s takes over user %s from the deleted site %s, along with any "+
+			"remaining files and snapshots; %[3]s can no longer be restored", s.Domain, name, former.Domain))
 	}
 	if i := slices.IndexFunc(p.Change.Specs, func(s site.Spec) bool { return s.User == name }); i >= 0 {
 		return fault.Hint(fault.New(fault.Usage, "user %s already belongs to %s", name, p.Change.Specs[i].Domain), "to give it another site, use owner=%s", name)

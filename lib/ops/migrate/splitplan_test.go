@@ -1,0 +1,75 @@
+package migrate
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"iwx/lib/ops/sites/ownership"
+	"iwx/lib/site"
+	"iwx/lib/state"
+)
+
+func TestOwnersAfterSplit(t *testing.T) {
+	before := state.Owners{
+		"d.example": {User: "ann", Site: "d.example"}, "alias.example": {User: "ann", Site: "d.example"},
+		"sub.d.example": {User: "ann", Site: "sub.d.example"}, "mail.example": {User: "ann"},
+	}
+	want := maps.Clone(before)
+	want["d.example"] = state.Owner{User: "dora", Site: "d.example"}
+	want["alias.example"] = want["d.example"]
+	if got := ownersAfterSplit(before, "d.example", "dora"); !maps.Equal(got, want) {
+		t.Errorf("got %v", got)
+	}
+}
+
+func TestResolvePaths(t *testing.T) {
+	s := &site.Site{}
+	s.SetDir(t.TempDir())
+	if err := os.MkdirAll(filepath.Join(s.Home, "data"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for name, target := range map[string]string{"link": "data", "out": "../.."} {
+		if err := os.Symlink(target, filepath.Join(s.Home, name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, want := range map[string][]string{
+		"home/data/": {"home/data"}, s.Home + "/data": {"home/data"}, "home/link": {"home/link", "home/data"},
+		"": nil, ".": nil, "data": nil, "home/missing": nil, "../other": nil, "/": nil, "home/out": nil,
+	} {
+		got, err := resolvePaths(ownership.Live("", s), []string{name})
+		if !slices.Equal(got, want) || (err != nil) != (want == nil) {
+			t.Errorf("%q: got %q, %v; want %q", name, got, err, want)
+		}
+	}
+}
+
+func TestTieStepsNameAnOldCopyThatStaysOnline(t *testing.T) {
+	selection := &ownership.Selection{Paths: []ownership.Part{{Name: "public_html/d", Relation: ownership.Own, Taken: true}}}
+	for root, want := range map[string][]string{
+		"public_html":     {"path public_html/d stays online at a.example/d until you delete it from the old account"},
+		"public_html/d/x": nil,
+		"public":          nil,
+		"":                nil,
+	} {
+		if got := tieSteps(selection, map[string]string{"a.example": root}, nil).Warnings(); !slices.Equal(got, want) {
+			t.Errorf("%q: got %q", root, got)
+		}
+	}
+}
+
+func TestMask(t *testing.T) {
+	l := logins{passwords: map[string]string{"ann": "Iwx-secret-1"}, hashes: map[string]string{"ann_ro": site.HashDatabasePassword("ch0sen-one")}}
+	for text, want := range map[string]string{
+		`s:12:"Iwx-secret-1";`:                 `s:12:"xxxxxxxxxxxx";`,
+		"DB_USER=ann_ro\nDB_PASS=ch0sen-one\n": "DB_USER=ann_ro\nDB_PASS=xxxxxxxxxx\n",
+		"DB_PASS=unrelated-1\n":                "DB_PASS=unrelated-1\n",
+	} {
+		if got := string(l.mask([]byte(text))); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

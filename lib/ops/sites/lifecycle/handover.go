@@ -1,0 +1,178 @@
+package lifecycle
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"iwx/lib/local"
+	"iwx/lib/mail"
+	"iwx/lib/ops/sites/plan"
+	"iwx/lib/site"
+	"iwx/lib/site/crontab"
+	"iwx/lib/state"
+	"iwx/lib/sys/lists"
+)
+
+// A Handover is the plan for domains that pass to another account.
+type Handover struct {
+	Steps plan.Steps
+	Moved []state.Holding // with their previous owners
+
+	before, after state.Owners
+	revoked       map[string][]string // the addresses as which a mailbox may no longer send, by mailbox
+}
+
+// PlanHandover plans the change from one set of owners to another.
+func PlanHandover(ctx context.Context, server *local.Server, before, after state.Owners) (*Handover, error) {
+	holdings, err := server.Store.Holdings(ctx)
+	if err != nil {
+		return nil, err
+	}
+	directory, err := server.Store.MailAsEntered(ctx)
+	if err != nil {
+		return nil, err
+	}
+	change := state.SiteChange{Assigned: map[string]string{}}
+	for name, owner := range after {
+		if owner.User != before[name].User {
+			change.Assigned[name] = owner.User
+		}
+	}
+	rehearsal, err := server.Store.RehearseSites(ctx, change)
+	if err != nil {
+		return nil, err
+	}
+	h := newHandover(before, after, holdings, directory.Addresses)
+	h.Steps = append(h.Steps, grantSteps(rehearsal.EndedGrants)...)
+	return h, nil
+}
+
+func newHandover(before, after state.Owners, holdings []state.Holding, addresses []mail.Address) *Handover {
+	h := &Handover{before: before, after: after, revoked: map[string][]string{}}
+	for _, held := range holdings {
+		from, to := before.Of(held.Domain).User, after.Of(held.Domain).User
+		if from == to {
+			continue
+		}
+		h.Moved = append(h.Moved, held)
+		if from == "" {
+			h.Steps.Add("move", held.Part.Name, held.Domain, "to account "+to)
+		} else {
+			h.Steps.Add("move", held.Part.Name, held.Domain, "from account "+from+" to account "+to)
+		}
+	}
+	for i := range addresses {
+		h.planSendAs(&addresses[i])
+		h.planForwards(&addresses[i])
+	}
+	return h
+}
+
+// changesHands reports whether an account loses a domain.
+func (h *Handover) changesHands(domain string) bool {
+	from := h.before.Of(domain).User
+	return from != "" && from != h.after.Of(domain).User
+}
+
+// separates reports whether one of two addresses changes hands, and they have different owners afterwards.
+func (h *Handover) separates(one, other string) bool {
+	a, b := mail.Domain(one), mail.Domain(other)
+	return (h.changesHands(a) || h.changesHands(b)) && h.after.Of(a).User != h.after.Of(b).User
+}
+
+// planSendAs revokes the permissions that were given within one account, and would now reach into another. Those that
+// were given across accounts in the first place are only named.
+func (h *Handover) planSendAs(a *mail.Address) {
+	for _, sender := range a.SendAs {
+		switch {
+		case !h.separates(a.Name, sender):
+		case h.before.Of(mail.Domain(a.Name)).User == h.before.Of(mail.Domain(sender)).User:
+			h.revoked[a.Name] = append(h.revoked[a.Name], sender)
+			h.Steps.Warn("revoke", "mailbox", a.Name, "may no longer send as %s", sender)
+		default:
+			h.Steps.Warn("keep", "mailbox", a.Name, "may still send as %s", sender)
+		}
+	}
+}
+
+// planForwards names the mail that leaves or enters a domain that changes hands. Removing a target could lose mail, so
+// that is left to the administrator.
+func (h *Handover) planForwards(a *mail.Address) {
+	targets := lists.Filter(a.Targets(), func(target string) bool { return h.separates(a.Name, target) })
+	switch {
+	case targets == nil:
+	case a.IsAlias():
+		h.Steps.Warn("keep", "mail alias", a.Name, "still delivers to %s; a mailbox among its targets may also send as it",
+			strings.Join(targets, ", "))
+	default:
+		h.Steps.Warn("keep", "mailbox", a.Name, "still forwards to %s", strings.Join(targets, ", "))
+	}
+}
+
+// AddTo makes the handover part of a change. It reads the mailboxes again, so that it undoes no edit that was made
+// since the plan.
+func (h *Handover) AddTo(ctx context.Context, server *local.Server, change *state.SiteChange) error {
+	if len(h.revoked) == 0 {
+		return nil
+	}
+	directory, err := server.Store.MailAsEntered(ctx)
+	if err != nil {
+		return err
+	}
+	for _, a := range directory.Addresses {
+		revoked := h.revoked[a.Name]
+		if revoked == nil {
+			continue
+		}
+		a.SendAs = lists.Filter(a.SendAs, func(sender string) bool { return !slices.Contains(revoked, sender) })
+		change.ChangedAddresses = append(change.ChangedAddresses, a)
+	}
+	return nil
+}
+
+// References lists what keeps running in an account that gives something up. list has its remaining sites, and words
+// has the domains, paths and databases by which a command could refer to the thing.
+//
+// Every job of the shared crontab is listed, because a script can hide what it works on. Jobs, programs and redirects
+// that contain one of the words are warnings.
+func References(list []*site.Site, what string, words []string) (steps plan.Steps) {
+	if len(list) == 0 {
+		return nil
+	}
+	pattern := regexp.MustCompile(`(?i)(^|[^\w.-])(www\.)?(` + lists.Join(words, "|", regexp.QuoteMeta) + `)($|[^\w.-])`)
+	stays := "stays with account " + list[0].User
+	refers := stays + ", and still refers to " + what
+	for _, job := range jobsIn(list[0].Crontab) {
+		if pattern.MatchString(job) {
+			steps.Warn("keep", "job", strconv.Quote(job), "%s; see iwx-site cron show %s", refers, list[0].Domain)
+		} else {
+			steps.Add("keep", "job", strconv.Quote(job), stays)
+		}
+	}
+	for _, s := range list {
+		for _, job := range lists.Filter(jobsIn(s.OwnCrontab), pattern.MatchString) {
+			steps.Warn("keep", "job", strconv.Quote(job), "%s; see iwx-site cron show --own %s", refers, s.Domain)
+		}
+		for _, p := range s.Programs {
+			if pattern.MatchString(p.Directory + " " + strings.Join(p.Command, " ")) {
+				steps.Warn("keep", "program", p.Name+" of "+s.Domain, "%s", refers)
+			}
+		}
+		if pattern.MatchString(s.Redirect + " " + s.Proxy) {
+			steps.Warn("keep", "site", s.Domain, "%s, and still forwards its visitors to %s", stays, s.Redirect+s.Proxy)
+		}
+	}
+	return steps
+}
+
+// jobsIn returns the jobs of a stored crontab, each as one line.
+func jobsIn(text string) []string {
+	table, _ := crontab.Parse("crontab", text) // It returns the valid lines in spite of an error.
+	if table == nil {
+		return nil
+	}
+	return lists.Map(table.Jobs(), func(job crontab.Job) string { return job.Schedule + " " + job.Command })
+}

@@ -1,0 +1,159 @@
+package ownership
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"iwx/lib/database"
+	"iwx/lib/site"
+)
+
+func TestSelectForNewOwner(t *testing.T) {
+	type files = map[string]string
+	for _, c := range []struct {
+		name, root, otherRoot string
+		files                 files
+		edit                  func(first, second *site.Site)
+		choice                Choice
+		want                  string // the files and databases that the new owner gets
+		broken                []Link
+	}{
+		{
+			name: "the rest of the home stays", root: "sites/a", otherRoot: "public_html",
+			files: files{"sites/a/index.php": "", "public_html/index.php": "", "home/.ssh/id_ed25519": "", "home/dump.sql": ""},
+			want:  "sites/a/index.php",
+		},
+		{
+			name: "a database goes with its login file", root: "sites/a", otherRoot: "public_html",
+			files: files{"sites/a/.env": "DB_NAME=ann_a", "home/database-ann_a.php": database.LoginMark, "home/database-ann_b.php": database.LoginMark},
+			want:  "home/database-ann_a.php sites/a/.env ann_a",
+		},
+		{
+			name: "the user's own .my.cnf stays", root: "public_html", otherRoot: "sites/b",
+			files: files{"home/.my.cnf": "password=other", "home/database.php": database.LoginMark},
+			edit:  func(first, _ *site.Site) { first.Database = "ann" },
+			want:  "home/database.php ann",
+		},
+		{
+			name: "links out of the site take nothing along", root: "sites/a", otherRoot: "public_html",
+			files:  files{"sites/a/old": "-> ../../home/backups", "home/backups/config.php": "$db = 'ann_b';"},
+			want:   "sites/a/old",
+			broken: []Link{{"sites/a/old", "home/backups"}},
+		},
+		{
+			name: "shortcuts to the site go with it", root: "public_html", otherRoot: "sites/b",
+			files: files{"public_html/x": "", "sites/b/x": "", "home/www": "-> ../public_html", "home/b": "-> ../sites/b"},
+			want:  "home/www public_html/x",
+		},
+		{
+			name: "a site inside another", root: "public_html/a", otherRoot: "public_html",
+			files: files{"public_html/x": "", "public_html/a/x": ""},
+			want:  "public_html/a/x",
+		},
+		{
+			name: "another site inside", root: "public_html", otherRoot: "public_html/b",
+			files: files{"public_html/x": "", "public_html/b/x": ""},
+			want:  "public_html/x",
+		},
+		{
+			name: "releases", root: "home/app/current/public", otherRoot: "public_html",
+			files: files{
+				"home/app/current": "-> releases/7", "home/app/releases/7/public/x": "", "home/app/releases/7/.env": "-> ../../shared/.env",
+				"home/app/shared/.env": "DB_NAME=ann_a", "home/notes": "",
+			},
+			want: "home/app/current home/app/releases/7/.env home/app/releases/7/public/x home/app/shared/.env ann_a",
+		},
+		{
+			name: "a program takes its script, but neither the home nor a key", root: "sites/a", otherRoot: "public_html",
+			files: files{"home/bot/artisan": "", "home/.ssh/key": "", "home/notes": ""},
+			edit: func(first, _ *site.Site) {
+				first.Programs = []site.Program{{Directory: "home", Command: []string{"php", "bot/artisan", "$HOME/.ssh/key"}}}
+			},
+			want: "home/bot/artisan",
+		},
+		{
+			name: "what is shared stays", root: "home/app/front/web", otherRoot: "home/app/back/web",
+			files: files{"home/app/composer.json": "", "home/app/.env": "DB_NAME=ann_a", "home/app/front/web/x": ""},
+			want:  "home/app/front/web/x",
+		},
+		{
+			name: "unless the settings name it", root: "sites/a", otherRoot: "public_html",
+			files: files{"home/common/x": "", "home/notes": ""},
+			edit: func(first, second *site.Site) {
+				first.AppDirs, first.AppDatabases = []string{"home/common"}, []string{"ann_b"}
+				second.AppDirs, second.AppDatabases = first.AppDirs, first.AppDatabases
+			},
+			want: "home/common/x ann_b",
+		},
+		{
+			name: "named parts", root: "sites/a", otherRoot: "public_html",
+			files:  files{"home/data/x": "", "home/data/y": "", "home/database-ann_b.php": database.LoginMark},
+			choice: Choice{Paths: []string{"home/data/x"}, Databases: []string{"ann_b"}},
+			want:   "home/data/x home/database-ann_b.php ann_b",
+		},
+		{
+			name: "a named directory has neither other sites nor other logins", root: "sites/a", otherRoot: "home/b",
+			files:  files{"home/b/x": "", "home/notes": "", "home/database-ann_b.php": database.LoginMark},
+			choice: Choice{Paths: []string{"home"}},
+			want:   "home/notes",
+		},
+		{
+			name: "everything but the other sites", root: "sites/a", otherRoot: "public_html",
+			files:  files{"public_html/.env": "DB_NAME=ann_b", "home/.ssh/key": ""},
+			choice: Choice{Unassigned: true},
+			want:   "home/.ssh/key ann_a",
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			first := site.Site{Domain: "a.example"}
+			first.Databases = []site.Database{{Name: "ann_a"}, {Name: "ann_b"}}
+			first.SetDir(t.TempDir())
+			second := first
+			second.Domain = "b.example"
+			first.Docroot, second.Docroot = c.root, c.otherRoot
+			if c.edit != nil {
+				c.edit(&first, &second)
+			}
+			writeFiles(t, first.Dir, c.files)
+			owners, err := FindForNewOwner(t.Context(), "", []*site.Site{&first, &second})
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			selection := owners.Select(&first, c.choice)
+			taken := slices.DeleteFunc(slices.Sorted(maps.Keys(c.files)), selection.Skips)
+			for _, part := range selection.Databases {
+				if part.Taken {
+					taken = append(taken, part.Name)
+				}
+			}
+			if got := strings.Join(taken, " "); got != c.want {
+				t.Errorf("got  %s\nwant %s", got, c.want)
+			}
+			if !slices.Equal(selection.Broken, c.broken) {
+				t.Errorf("the broken links are %v, want %v", selection.Broken, c.broken)
+			}
+			for name, text := range c.files {
+				if text != database.LoginMark && !strings.HasPrefix(text, "-> ") {
+					checkListed(t, selection, name)
+				}
+			}
+		})
+	}
+}
+
+// checkListed fails unless the closest listed path at or above a file says what happens to it.
+func checkListed(t *testing.T, selection *Selection, name string) {
+	t.Helper()
+	for _, part := range slices.Backward(selection.Paths) {
+		if Within(name, part.Name) {
+			if part.Taken != selection.Takes(name) {
+				t.Errorf("the entry %+v is wrong about %s", part, name)
+			}
+			return
+		}
+	}
+	t.Errorf("the list %+v lacks %s", selection.Paths, name)
+}
