@@ -72,6 +72,13 @@ func (s *Server) LetIn(ctx context.Context, of *site.Database) error {
 	return err
 }
 
+// SetHash gives the accounts of a site's user the password with a hash that Hashes has returned.
+func (s *Server) SetHash(ctx context.Context, of *site.Database, hash string) error {
+	statements := lists.Map(s.from, func(from string) string { return "ALTER USER " + accountName(of.Name, from) + withHash(hash) })
+	_, err := s.query(ctx, statements...)
+	return err
+}
+
 // letIn returns the statements of LetIn.
 func (s *Server) letIn(of *site.Database) (statements []string) {
 	password := " IDENTIFIED BY '" + s.Password(of) + "'"

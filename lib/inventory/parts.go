@@ -80,7 +80,7 @@ func Parts() []Part {
 		{
 			Name: "passwords", Covered: secret,
 			Fields: []string{
-				"site.Site DatabaseSalt DatabasePassword",
+				"site.Site DatabaseSalt DatabasePassword ChosenHashes",
 				"site.Database Password",
 				"site.DatabaseUser Hash SHA2",
 				"mail.Address Hash",

@@ -33,6 +33,10 @@ type Site struct {
 
 	DatabasePassword string `json:"database_password,omitempty"` // replaces the derived one, for a database that was imported
 
+	// ChosenHashes has the hashes of the database passwords that the customer had set by SQL, by login. Only a deleted
+	// site has them, since otherwise the database server does.
+	ChosenHashes map[string]string `json:"chosen_hashes,omitempty"`
+
 	Additional bool `json:"additional,omitempty"` // its account had another site first
 	userActive bool // see MarkActive
 

@@ -131,6 +131,31 @@ func (s *Store) SitesAt(ctx context.Context, user string, at time.Time) (list []
 	return list, err
 }
 
+// A SiteEvent says whose a site was after one change of it.
+type SiteEvent struct {
+	At        time.Time
+	Domain    string
+	User      string
+	UID       uint32
+	Dir       string
+	Created   time.Time
+	Databases []string
+	Deleted   bool
+}
+
+// SiteHistory returns every change of a site in the baseline, the oldest first.
+func (s *Store) SiteHistory(ctx context.Context) (list []SiteEvent, err error) {
+	err = s.view(ctx, func(t *tx) error {
+		return t.eachOrdered(`"user":"`, func(_ uint64, queued time.Time, spec site.Spec) {
+			list = append(list, SiteEvent{
+				At: queued, Domain: spec.Domain, User: spec.User, UID: spec.UID, Dir: spec.Dir,
+				Created: spec.CreatedAt, Databases: spec.DatabaseNames(), Deleted: spec.Deleted,
+			})
+		})
+	})
+	return list, err
+}
+
 // TakenOver returns when a domain last passed from the site of one account to that of another, according to the
 // baseline, or the zero time if it never has. Earlier log lines belong to the previous owner.
 func (s *Store) TakenOver(ctx context.Context, domain string) (at time.Time, err error) {

@@ -84,6 +84,9 @@ func (r *Recovery) restoreSites(lost []*site.Site) (failed fault.List) {
 
 // restoreBatch restores the directory of each site from the newest snapshot that has it.
 func (r *Recovery) restoreBatch(batch []*site.Site) (failed fault.List) {
+	if err := r.readHistory(); err != nil {
+		return fault.List{err}
+	}
 	var dirs []string
 	origins, siteAt := map[string]origin{}, map[string]*site.Site{}
 	for _, s := range batch {
@@ -103,6 +106,8 @@ func (r *Recovery) restoreBatch(batch []*site.Site) (failed fault.List) {
 	for _, s := range batch {
 		c, found := newest[s.Dir]
 		switch key := c.ID + path.Dir(s.Dir); {
+		case !found && len(r.history.tenures(identityOf(s))) > 0: // It was split off after the last snapshot.
+			failed.Add(fault.Wrap(r.Files(s, "", ""), "site %s", s.Domain))
 		case !found:
 			failed.Add(fault.Hint(fault.Errorf("site %s: %w", s.Domain, r.notFound(s.Dir)),
 				"copy its files there from another backup, or create an empty directory (mkdir %s); then run: iwx-site sync --all", r.onDisk(s.Dir)))

@@ -48,6 +48,7 @@ type Recovery struct {
 	partial    bool                 // then has neither zones nor mail
 	returning  []string             // the deleted databases that a rollback re-creates
 	replaced   []*site.Database     // the live databases that were restored
+	history    history              // nil before readHistory
 }
 
 // New returns a Recovery, which does not connect to the repository until it needs a snapshot.
@@ -124,7 +125,7 @@ func (r *Recovery) originOf(s *site.Site) (origin, error) {
 	}
 	o := origin{dir: s.Dir, since: s.CreatedAt, until: r.purged}
 	former, err := r.Store.FormerSite(r.ctx, s.Domain)
-	if former == nil || former.User != s.User {
+	if former == nil || !inherits(s, former) {
 		return o, err
 	}
 	o.since = former.Since
@@ -161,7 +162,12 @@ func (r *Recovery) newest(s *site.Site, what string) (found snapshot.Copy, dir s
 		hint = "paths are relative to " + s.Dir + ", as in " + s.RelativeRoot() + "/index.html; " + hint
 	}
 	if len(own) < len(r.snapshots) {
-		hint += "\nto search snapshots that predate the site, specify their user: --user " + s.User
+		earlier, err := r.FormerUsers(s)
+		if err != nil {
+			return found, "", err
+		}
+		user := append(earlier, s.User)[0]
+		hint += "\nsnapshots that predate the site may be another customer's; to search them, specify their user: --user " + user
 	}
 	return found, "", fault.Hint(r.notFound(from), "%s", hint)
 }

@@ -7,14 +7,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"iwx/lib/snapshot"
 )
 
 // A home can pass from one customer to another, and neither may get the other's files.
 func TestOriginExcludesOtherOwnersSnapshots(t *testing.T) {
-	day := func(n int) time.Time { return time.Date(2026, 3, n, 0, 0, 0, 0, time.UTC) }
 	all := []snapshot.Snapshot{{Time: day(1)}, {Time: day(2)}, {Time: day(3)}, {Time: day(4)}}
 	for o, want := range map[origin][]int{
 		{}:                             {1, 2, 3, 4},

@@ -71,6 +71,13 @@ func (r *Recovery) Database(of *site.Database, request database.Request) error {
 		request.Dump = r.onDisk(database.DumpOf(of))
 		return r.loadDatabase(of, request)
 	}
+	former, err := r.formerOwner(of.Site)
+	if err != nil {
+		return err
+	}
+	if former != nil {
+		return r.databaseFromFormer(of, former, request)
+	}
 	found, _, err := r.newest(of.Site, dumpNames(of)[0])
 	if errors.Is(err, errNotFound) && !r.At.IsZero() {
 		if empty, _, missing := r.newest(of.Site, dumpNames(of)[1]); missing == nil {

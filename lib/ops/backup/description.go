@@ -33,24 +33,41 @@ func (r *Recovery) descriptions(from snapshot.Snapshot) (all map[string]*archive
 	return all, all[""] == nil, fault.Wrap(err, "cannot read the accounts in the snapshot from %s", timeText(from.Time))
 }
 
+// accountIn returns the account of a user at the time of a snapshot, or nil if it had no sites. For a snapshot without
+// descriptions it asks the log, which knows neither zones nor mail; partial is then set.
+func (r *Recovery) accountIn(from snapshot.Snapshot, user string) (a *archive.Account, partial bool, err error) {
+	all, partial, err := r.descriptions(from)
+	if err != nil {
+		return nil, false, err
+	}
+	a = all[user]
+	if partial {
+		a, err = accounts.Recall(r.ctx, r.Server, user, from.Time)
+		if err != nil {
+			return nil, false, err
+		}
+		if all[user] != nil {
+			a.Crontab = all[user].Crontab
+		}
+	}
+	if a == nil || a.Sites == nil {
+		return nil, partial, nil
+	}
+	return a, partial, nil
+}
+
 // recall sets r.then to the account of some sites in the snapshot r.used. It returns the sites as they would be with
 // all the databases that have been deleted since, and whether there are any.
 func (r *Recovery) recall(list []*site.Site) (_ []*site.Site, changed bool, err error) {
 	user := list[0].User
-	all, partial, err := r.descriptions(r.used)
-	if r.then, r.partial = all[user], partial; err == nil && partial {
-		r.then, err = accounts.Recall(r.ctx, r.Server, user, r.used.Time)
-	}
+	r.then, r.partial, err = r.accountIn(r.used, user)
 	if err != nil {
 		return nil, false, err
 	}
 	have := archive.Describe(user, list)
-	if r.then == nil || r.then.Sites == nil || cmp.Or(r.User, user) != user {
+	if r.then == nil || cmp.Or(r.User, user) != user {
 		r.Warnf("the snapshot does not describe this account, so its settings and deleted databases cannot be compared")
 		r.then, r.partial = have.Copy(), true
-	}
-	if all[user] != nil {
-		r.then.Crontab = all[user].Crontab
 	}
 	p, err := reconcile.Make(reconcile.Request{Op: reconcile.Rollback, Have: have, Want: r.then, Spares: func(kind, name string) bool {
 		return kind == reconcile.User || r.isTaken(list[0], kind, name)
@@ -179,6 +196,10 @@ func (r *Recovery) settleAccount(s *site.Site) error {
 			r.Notef("rolling back program %s", name)
 		}
 	}
+	if departed := r.departedDomains(); len(departed) > 0 && a.After.Crontab != a.Have.Crontab {
+		r.Warnf("the crontab in the snapshot may have jobs for %s, which another account has now", strings.Join(departed, ", "))
+		r.Hint("check it: iwx-site cron show " + s.Domain)
+	}
 	crontabs := len(replacedCrontabs(a)) > 0
 	switch {
 	case !crontabs && (len(programs) == 0 || r.DryRun):
@@ -216,6 +237,8 @@ func (r *Recovery) reportLeft(s *site.Site, p *reconcile.Plan) {
 	for _, step := range p.Only(reconcile.Keep, reconcile.Omit) {
 		switch {
 		case !r.Account && !slices.Contains([]string{reconcile.User, reconcile.Database, reconcile.DatabaseUser, reconcile.Program}, step.Kind) && step.Kind+step.Name != reconcile.Site+s.Domain:
+		case step.Action == reconcile.Omit && step.Kind == reconcile.Site && slices.Contains(r.departedDomains(), step.Name):
+			left["moved to another account"] = append(left["moved to another account"], step.String())
 		case step.Action == reconcile.Omit:
 			left["deleted"] = append(left["deleted"], step.String())
 		case step.Fields == nil:
@@ -235,7 +258,12 @@ func (r *Recovery) reportLeft(s *site.Site, p *reconcile.Plan) {
 			r.Hint("to bring that site back: iwx-backup restore " + domain)
 		}
 	}
+	owners, _ := r.Store.Owners(r.ctx) // It only decides on hints.
 	for _, domain := range p.Names(reconcile.Omit, reconcile.MailDomain) {
+		if owner := owners.Of(domain).User; owner != "" && owner != s.User {
+			r.Notef("note: %s now belongs to account %s", domain, owner)
+			continue
+		}
 		r.Hint("to bring that mail back: iwx-backup restore --mail-domain " + domain)
 	}
 	r.Notef("note: besides files, a rollback covers only %s; it leaves alone %s",

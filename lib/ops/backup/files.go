@@ -31,6 +31,16 @@ func (r *Recovery) Files(s *site.Site, given, to string) error {
 	if done, err := r.restoreLinked(s, what, to, false, nil); done || err != nil {
 		return err
 	}
+	// A copy outside the site's directory is root's alone, so it may have everything of the user that was named.
+	if r.User == "" || !r.isOutside(s, to) {
+		former, err := r.formerOwner(s)
+		if err != nil {
+			return err
+		}
+		if former != nil {
+			return r.filesFromFormer(s, former, what, to)
+		}
+	}
 	found, dir, err := r.newest(s, what)
 	if err != nil {
 		return err
@@ -40,8 +50,8 @@ func (r *Recovery) Files(s *site.Site, given, to string) error {
 
 // restoreCopy is Files for a copy of the path what in dir. check may refuse the files before they enter the site.
 func (r *Recovery) restoreCopy(s *site.Site, found snapshot.Copy, dir, what, to string, check func(staged) error) (err error) {
-	if to != "" && !host.Within(r.absolute(s, to), r.onDisk(s.Dir)) {
-		return r.restoreOutside(s, found, r.absolute(s, to))
+	if r.isOutside(s, to) {
+		return r.restoreOutside(s, found, found.Path, r.absolute(s, to), func(staged) error { return nil })
 	}
 
 	// Choose the destination (place), and the part of the restored tree that moves there (moved). Both are
@@ -115,9 +125,15 @@ func (r *Recovery) absolute(s *site.Site, to string) string {
 	return path.Clean(to)
 }
 
-// restoreOutside restores a copy to the new path to, outside the site's directory. Only root may be able to change
-// the directories above it: another user could redirect the files with a link.
-func (r *Recovery) restoreOutside(s *site.Site, found snapshot.Copy, to string) error {
+// isOutside reports whether --to names a path outside the directory of a site.
+func (r *Recovery) isOutside(s *site.Site, to string) bool {
+	return to != "" && !host.Within(r.absolute(s, to), r.onDisk(s.Dir))
+}
+
+// restoreOutside restores the path from, which is in a copy, to the new path to, outside the site's directory. prepare
+// may change or refuse the files first. Only root may be able to change the directories above to: another user could
+// redirect the files with a link.
+func (r *Recovery) restoreOutside(s *site.Site, found snapshot.Copy, from, to string, prepare func(staged) error) error {
 	if err := onlyRoot(path.Dir(to)); err != nil {
 		return fault.Hint(err, "choose a directory in /root, or a name in the site's directory: --to old")
 	}
@@ -128,7 +144,10 @@ func (r *Recovery) restoreOutside(s *site.Site, found snapshot.Copy, to string) 
 		return r.printPlan(found, to)
 	}
 	return r.restore(path.Dir(to), func(stage staged) error {
-		err := atomicfile.RenameNew(stage.path(found.Path), to)
+		if err := prepare(stage); err != nil {
+			return err
+		}
+		err := atomicfile.RenameNew(stage.path(from), to)
 		if err == nil {
 			r.Notef("restored %s: %s; the site's UID is %d", to, describe(found), s.UID)
 		}

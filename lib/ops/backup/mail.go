@@ -67,6 +67,12 @@ func (r *Recovery) mailAt(top string, depth int, address, folder, into string) e
 			isNewer[mailserver.Mailbox(a.Name)], isNewer[realPath(r.Server, mailserver.Mailbox(a.Name))] = true, true
 		}
 	}
+	// Only a mailbox that has existed ever since was handed over along with its domain.
+	if address != "" && (isNewer[found.Path] || directory.Find(address) == nil) {
+		if err := r.checkMailOwner(address, found.Snapshot); err != nil {
+			return err
+		}
+	}
 	if address != "" && isNewer[found.Path] {
 		r.Warnf("account %s is newer than the snapshot: the mail in it belongs to an earlier account with the same name", address)
 	}

@@ -3,7 +3,7 @@ package backup
 import (
 	"cmp"
 	"errors"
-	"slices"
+	"time"
 
 	"iwx/lib/archive"
 	"iwx/lib/archive/reconcile"
@@ -11,7 +11,7 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/sites/plan"
-	"iwx/lib/site"
+	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
@@ -23,6 +23,9 @@ func (r *Recovery) MailDomain(domain string) error {
 	if err != nil {
 		return err
 	}
+	if err := r.readHistory(); err != nil {
+		return err
+	}
 	x, a, err := r.execute(func(*accounts.Executor) (*plan.Account, error) {
 		owners, err := r.Store.Owners(r.ctx)
 		user := owners.Of(domain).User
@@ -30,15 +33,10 @@ func (r *Recovery) MailDomain(domain string) error {
 		if err = cmp.Or(err, readErr); err != nil {
 			return nil, err
 		}
-		// A user's name can pass to another customer, but a site's creation time cannot.
-		lives := slices.ContainsFunc(catalog.Sites[then.User], func(s *site.Site) bool {
-			return slices.ContainsFunc(then.Sites, func(o archive.Site) bool { return o.Created.Equal(s.CreatedAt) })
-		})
-		if user == "" && lives {
+		if user == "" && r.history.isHeir(catalog.Sites[then.User], then, domain) {
 			user = then.User
-		} else if user != "" && user != r.User && (user != then.User || !lives) {
-			return nil, fault.Hint(fault.New(fault.Failed, "%s belongs to account %s, which did not have it in the snapshot from %s", domain, user, timeText(r.At)),
-				"to give that account the earlier logins and their mail anyway, add --user %s", user)
+		} else if user != "" && user != r.User && !r.history.isHeir(catalog.Sites[user], then, domain) {
+			return nil, fault.Hint(changedHands(domain, user, r.At), "to give that account the earlier logins and their mail anyway, add --user %s", user)
 		}
 		have := catalog.Adopt(catalog.Of(user), []string{domain})
 		want := *have
@@ -67,6 +65,41 @@ func (r *Recovery) MailDomain(domain string) error {
 		}
 	}
 	return errors.Join(failed.Join(), x.Finish())
+}
+
+func changedHands(domain, owner string, at time.Time) error {
+	return fault.New(fault.Failed, "%s belongs to account %s, which did not have it in the snapshot from %s", domain, owner, timeText(at))
+}
+
+// checkMailOwner fails if the domain of an address has passed to another customer since a snapshot, unless --user names
+// the account that has it now.
+func (r *Recovery) checkMailOwner(address string, from snapshot.Snapshot) error {
+	domain := mail.Domain(address)
+	owners, err := r.Store.Owners(r.ctx)
+	if err != nil {
+		return err
+	}
+	user := owners.Of(domain).User
+	if user == "" || user == r.User {
+		return nil
+	}
+	all, _, err := r.descriptions(from)
+	if err != nil {
+		return err
+	}
+	if err := r.readHistory(); err != nil {
+		return err
+	}
+	catalog, err := accounts.Read(r.ctx, r.Server, user)
+	if err != nil {
+		return err
+	}
+	for _, then := range all {
+		if r.history.hasLostMail(then, catalog.Of(user), catalog.Sites[user], domain) {
+			return fault.Hint(changedHands(domain, user, from.Time), "to give that account the earlier mail anyway, add --user %s", user)
+		}
+	}
+	return nil
 }
 
 // lastWithMail returns the account that last had a mail domain, without its other domains, and sets r.At to that time.

@@ -57,13 +57,26 @@ func (r *Recovery) Replace(s *site.Site, given string) error {
 
 // replaceOwn is Replace for the files in the directory of a site. list has the sites of its user.
 func (r *Recovery) replaceOwn(s *site.Site, list []*site.Site, owners *ownership.Map, what string) error {
+	first := s
+	if r.Account {
+		first = oldestOf(list)
+	}
+	former, err := r.formerOwner(first)
 	switch {
+	case err != nil:
+		return err
+	case former != nil:
+		return r.replaceFromFormer(first, owners, former, what)
 	case what != ".":
 		return r.replacePath(s, owners, what)
 	case r.Account, len(list) == 1 && s.AppDirs == nil && s.AppDatabases == nil, !r.exists(s.Dir):
 		return r.replaceAccount(list, owners)
 	}
 	return r.replaceSite(list, owners, ".")
+}
+
+func oldestOf(list []*site.Site) *site.Site {
+	return slices.MinFunc(list, func(a, b *site.Site) int { return a.CreatedAt.Compare(b.CreatedAt) })
 }
 
 // replacePath rolls back a path, except for what other sites have below it.
@@ -102,7 +115,7 @@ func (r *Recovery) replacePath(s *site.Site, owners *ownership.Map, what string)
 func (r *Recovery) replaceAccount(list []*site.Site, owners *ownership.Map) error {
 	oldest := list[0]
 	if r.Account {
-		oldest = slices.MinFunc(list, func(a, b *site.Site) int { return a.CreatedAt.Compare(b.CreatedAt) })
+		oldest = oldestOf(list)
 	}
 	found, dir, err := r.newest(oldest, ".")
 	if err != nil {
@@ -169,6 +182,10 @@ func (r *Recovery) replaceSite(present []*site.Site, live *ownership.Map, wanted
 			return owners.Of(s, name) == ownership.Own && !slices.ContainsFunc(omitted, func(dir string) bool { return ownership.Within(name, dir) })
 		}}
 		sc.paths = slices.DeleteFunc(owners.Paths(s, ownership.Own), func(name string) bool { return !sc.covers(name) })
+		sc, err = r.withoutDeparted(sc, then, found.Snapshot)
+		if err != nil {
+			return err
+		}
 		switch {
 		case len(sc.paths) == 0 || root != "" && !sc.covers(root):
 			return fault.Hint(fault.New(fault.Failed, "another site of user %s is served from %s too", s.User, cmp.Or(root, s.RelativeRoot())),
@@ -212,16 +229,25 @@ func (r *Recovery) unrelated(s *site.Site, owners *ownership.Map) []string {
 
 // rollBack replaces what a scope covers with a copy. dir is the user's directory in the snapshot.
 func (r *Recovery) rollBack(s *site.Site, found snapshot.Copy, dir string, sc scope) error {
-	// A dry run only needs the files if the snapshot may lack a document root.
 	list, err := r.sitesOfUser(s)
 	if err != nil {
 		return err
 	}
-	if r.DryRun && !slices.ContainsFunc(list, func(s *site.Site) bool { return r.formerRoot(s) != s.RelativeRoot() }) {
+	departed, err := r.departedSince(s, found.Snapshot)
+	if err != nil {
+		return err
+	}
+	// A dry run only needs the files if the snapshot may lack a document root, or has a site that has left the account.
+	rootChanged := slices.ContainsFunc(list, func(s *site.Site) bool { return r.formerRoot(s) != s.RelativeRoot() })
+	if r.DryRun && !rootChanged && len(departed) == 0 {
 		return r.printRollback(s, found, dir, sc)
 	}
 	return r.extract(s, found, func(stage staged) error {
 		then := ownership.Tree{Site: s, Root: r.Root, Dir: stage.path(dir)}
+		sc, err := r.withoutDeparted(sc, then, found.Snapshot)
+		if err != nil {
+			return err
+		}
 		switch err := r.checkRoots(then, found.Snapshot, sc); {
 		case err != nil:
 			return err
@@ -230,12 +256,18 @@ func (r *Recovery) rollBack(s *site.Site, found snapshot.Copy, dir string, sc sc
 		case r.exists(s.Dir):
 			return r.swapIn(then, found, sc)
 		}
-		if err := r.putBack(stage.path(dir), s, "."); err != nil {
-			return err
-		}
-		r.Notef("restored %s: %s", r.onDisk(s.Dir), describe(found))
-		return r.replaceDatabases(sc.databases, r.onDisk(s.Dir))
+		return r.putBackWhole(then, found, sc)
 	})
+}
+
+// putBackWhole is swapIn for a user whose directory is missing.
+func (r *Recovery) putBackWhole(from ownership.Tree, found snapshot.Copy, sc scope) error {
+	s := from.Site
+	if err := r.putBack(from.Dir, s, "."); err != nil {
+		return err
+	}
+	r.Notef("restored %s: %s", r.onDisk(s.Dir), describe(found))
+	return r.replaceDatabases(sc.databases, r.onDisk(s.Dir))
 }
 
 // extract is restore for a rollback, which needs every file intact.

@@ -48,7 +48,12 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 	dumps := &lastDumps{Recovery: r}
 	x, a, err := r.execute(func(x *accounts.Executor) (*plan.Account, error) {
 		dumps.change, x.Sites.Change.Content = x.Sites.Change, dumps
-		return r.planRevival(x, former)
+		a, err := r.planRevival(x, former)
+		if err != nil {
+			return nil, err
+		}
+		dumps.hashes = a.ChosenHashes
+		return a, nil
 	})
 	if err != nil {
 		return nil, false, fault.Errorf("cannot restore site %s: %w", former.Domain, err)
@@ -97,7 +102,8 @@ func (r *Recovery) purgedMail(user string, domains []string) error {
 type lastDumps struct {
 	*Recovery
 	change *sites.Change
-	failed error // A damaged dump does not keep the site from returning.
+	hashes map[string]string // of the passwords that the customer had set by SQL
+	failed error             // A damaged dump does not keep the site from returning.
 }
 
 // Place implements sites.Content. The files are already there.
@@ -109,8 +115,24 @@ func (d *lastDumps) Load(ctx context.Context) error {
 		if dump := database.DumpOf(of); d.exists(dump) {
 			d.failed = errors.Join(d.failed, d.loadDatabase(of, database.Request{Dump: d.onDisk(dump)}))
 		}
+		if err := d.restorePassword(ctx, of); err != nil {
+			return err
+		}
 	}
 	return ctx.Err()
+}
+
+// restorePassword gives the login of a database the password that the customer had set, if any.
+func (d *lastDumps) restorePassword(ctx context.Context, of *site.Database) error {
+	hash := d.hashes[of.Name]
+	if hash == "" || of.Site.DatabaseUser(of.Name) != nil { // The plan has the passwords of database users.
+		return nil
+	}
+	server, err := database.Open(ctx, d.Server)
+	if err != nil {
+		return err
+	}
+	return server.SetHash(ctx, of, hash)
 }
 
 // stopAt excludes the snapshots that were taken after an entry was queued, if the log still has that entry.

@@ -26,6 +26,9 @@ func (r *Recovery) DatabaseUntil(of *site.Database, request database.Request, un
 	if err != nil {
 		return err
 	}
+	if err := r.checkHolder(of, until); err != nil {
+		return err
+	}
 	return r.withDumpBefore(of, until, func(dump string, position database.Position) error {
 		if r.DryRun {
 			return r.Printf("would restore database %s from the dump of %s, and replay the binary logs until %s\n", of.Name, timeText(position.At), timeText(until))
@@ -45,6 +48,25 @@ func (r *Recovery) DatabaseUntil(of *site.Database, request database.Request, un
 		request.Dump = replayed.Dump
 		return r.loadDatabase(of, request)
 	})
+}
+
+// checkHolder fails if the binary logs of a time are not those of the present owner of a database. They know only its
+// name, which can pass from one account to another.
+func (r *Recovery) checkHolder(of *site.Database, until time.Time) error {
+	if err := r.readHistory(); err != nil {
+		return err
+	}
+	holder := r.history.holderOf(of.Name, until)
+	if holder != nil && holder.UID != of.Site.UID && holder.Domain != of.Site.Domain {
+		err := fault.New(fault.Failed, "at %s, the database with the name %s belonged to site %s of another account", timeText(until), of.Name, holder.Domain)
+		return fault.Hint(err, "choose another time")
+	}
+	tenures := r.history.tenures(identityOf(of.Site))
+	if len(tenures) > 0 && until.Before(of.Site.CreatedAt) {
+		err := fault.New(fault.Failed, "at %s, site %s belonged to account %s, so database %s did not exist yet", timeText(until), of.Site.Domain, tenures[0].user, of.Name)
+		return fault.Hint(err, "restore a dump of that time, with --at instead of --until")
+	}
+	return nil
 }
 
 // withDumpBefore calls use with the last dump of a site's database before a time, among those with a known position.

@@ -293,6 +293,7 @@ func (e *Editor) resolveIntent(ctx context.Context, intent *site.Intent) error {
 // ch.Purge, their homes are deleted too. It returns the number of the last queue entry about these sites. Once
 // the nodes have run that, Remove finishes the deletion on the manager.
 func (e *Editor) Delete(ctx context.Context, rows []state.SiteRow, ch state.SiteChange) (last uint64, err error) {
+	e.recordChosenPasswords(ctx, rows)
 	for i := range rows {
 		row := &rows[i]
 		whole := row.WithAccount || slices.Contains(ch.DeletedAccounts, row.User)

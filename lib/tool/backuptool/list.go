@@ -39,6 +39,13 @@ func (v *List) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
+	earlier, err := r.FormerUsers(s)
+	if err != nil {
+		return err
+	}
+	if len(earlier) > 0 && v.User == "" && v.Human() {
+		c.Notef("note: %s was split off account %s; to list the earlier snapshots, add --user %[2]s", s.Domain, earlier[0])
+	}
 	return cli.Table[snapshot.Copy]{Singular: "backup", Plural: "backups", Empty: "no snapshot contains " + from, Columns: []cli.Column[snapshot.Copy]{
 		{Name: "time", Value: func(b snapshot.Copy) any { return cli.Date(b.Time) }},
 		{Name: "files", Value: func(b snapshot.Copy) any { return b.Files }},

@@ -195,7 +195,7 @@ func (v *Restore) check() error {
 		return usage("--folder requires --mailbox", "iwx-backup restore --mailbox ADDRESS --folder NAME")
 	case (v.Domain != "") == (v.All || isMail), v.All && v.Mailbox != "":
 		return usage("specify either a site, --all, --mail or --mailbox", "iwx-backup restore DOMAIN\niwx-backup restore --all")
-	case v.Domain == "" && (v.Replace || v.Path+v.User != "" || v.To != "" && v.Mailbox == ""):
+	case v.Domain == "" && (v.Replace || v.Path != "" || v.To+v.User != "" && v.Mailbox == ""):
 		return usage("--replace, --path, --to and --user require a site", "iwx-backup restore DOMAIN --replace")
 	case v.Replace && v.To != "":
 		return usage("--replace restores in place and cannot be combined with --to", "omit one of them")

@@ -77,6 +77,10 @@ type Map struct {
 	links            map[string]string // the targets of the symbolic links that made no claim
 }
 
+func newMap(sites []*site.Site) *Map {
+	return &Map{paths: claims{}, databases: claims{}, all: site.AllDatabases(sites), links: map[string]string{}}
+}
+
 // Find examines the files of all sites of one user, on the server whose --root is root. If there is more than one
 // site, it reads their programs and settings.
 //
@@ -93,7 +97,7 @@ func FindForNewOwner(ctx context.Context, root string, sites []*site.Site) (*Map
 }
 
 func find(ctx context.Context, root string, sites []*site.Site, snapshot string, leaving bool) (*Map, error) {
-	m := &Map{paths: claims{}, databases: claims{}, all: site.AllDatabases(sites), links: map[string]string{}}
+	m := newMap(sites)
 	var views []*view
 	for i, s := range sites {
 		if snapshot != "" {
@@ -104,7 +108,23 @@ func find(ctx context.Context, root string, sites []*site.Site, snapshot string,
 		}
 	}
 	views[0].leaving = leaving
-	alone := len(sites) == 1
+	return m.examine(ctx, root, sites, views, len(sites) == 1)
+}
+
+// FindRecorded is Find for sites as a snapshot describes them, with its copy of their user's directory. It ignores the
+// live files, and gives a site only what it claims, even if it was its user's only one. The sites for which left is true
+// have left the account since, and are judged as by FindForNewOwner.
+func FindRecorded(ctx context.Context, root string, sites []*site.Site, snapshot string, left func(*site.Site) bool) (*Map, error) {
+	m := newMap(sites)
+	var views []*view
+	for _, s := range sites {
+		views = append(views, &view{Map: m, Tree: Tree{s, root, snapshot}, leaving: left(s)})
+	}
+	return m.examine(ctx, root, sites, views, false)
+}
+
+// examine fills the map with the claims of the views. alone gives everything to the only site.
+func (m *Map) examine(ctx context.Context, root string, sites []*site.Site, views []*view, alone bool) (*Map, error) {
 	for _, v := range views {
 		v.claimConfigured(alone)
 	}
@@ -126,7 +146,7 @@ func find(ctx context.Context, root string, sites []*site.Site, snapshot string,
 	}
 	for _, of := range m.all {
 		for _, name := range database.LoginFiles(of) {
-			if leaving && views[0].isUsersOwn(name) {
+			if views[0].leaving && views[0].isUsersOwn(name) {
 				continue
 			}
 			if m.logins = append(m.logins, name); m.databases[of.Name].domains != nil {

@@ -29,6 +29,9 @@ type Account struct {
 	CopyOf string       // see Request.CopyOf
 	Source string       // the file that describes it, for errors; may be ""
 
+	// ChosenHashes has the passwords that the logins of a returning site had, as in site.Site.
+	ChosenHashes map[string]string
+
 	Inherits bool // a new user may take over the directory of a deleted one
 
 	// Defines reports whether that file has a record set. It may be nil.

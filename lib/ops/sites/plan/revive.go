@@ -23,6 +23,9 @@ func (p *Plan) Revival(former *state.FormerSite, present []*site.Site) (*Account
 	if rejoined {
 		a.Before = present
 	}
+	if err := p.recallPasswords(a, rejoined); err != nil {
+		return nil, err
+	}
 	want := archive.Describe(s.User, []*site.Site{&s})
 
 	// An expired certificate is left behind. An automatic one is issued again.
@@ -35,6 +38,29 @@ func (p *Plan) Revival(former *state.FormerSite, present []*site.Site) (*Account
 	s.Certificate, p.Change.Revived = "", map[string]bool{s.Domain: true}
 	a.Plan, err = reconcile.Make(reconcile.Request{Op: reconcile.Restore, Have: archive.Describe(s.User, a.Before), Want: want})
 	return a, err
+}
+
+// recallPasswords moves the passwords that the customer had set by SQL from the returning site into the plan. Unless the
+// site has rejoined its account, the logins that the sites share return too, as the last of them has left them.
+func (p *Plan) recallPasswords(a *Account, rejoined bool) error {
+	s := a.Former
+	a.ChosenHashes = map[string]string{}
+	maps.Copy(a.ChosenHashes, s.ChosenHashes)
+	s.ChosenHashes = nil
+	if rejoined {
+		return nil
+	}
+	last, err := p.editor.Store.FormerSiteOfUser(p.ctx, s.User)
+	if err != nil {
+		return err
+	}
+	if last != nil && last.UID == s.UID {
+		maps.Copy(a.ChosenHashes, last.ChosenHashes)
+	}
+	for i, u := range s.DatabaseUsers {
+		s.DatabaseUsers[i] = u.WithHash(a.ChosenHashes[u.Name])
+	}
+	return nil
 }
 
 // regrant gives the database users that still exist the privileges that they had on a returning site's database.
