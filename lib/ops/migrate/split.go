@@ -35,7 +35,7 @@ func (m *Split) Run(w await.Flags) (*Result, error) {
 
 // Rehearse makes the copy without putting it in place, and returns what is to be said about its files.
 func (m *Split) Rehearse() (*Result, error) {
-	if m.IsDone() || m.leftover { // The leftover has the names that the copy needs.
+	if m.IsDone() || m.leftover != nil { // The leftover has the names that the copy needs.
 		return &Result{}, nil
 	}
 	return m.copyTo(m.export, m.provisional())
@@ -44,7 +44,7 @@ func (m *Split) Rehearse() (*Result, error) {
 func (m *Split) provisional() string { return m.site.Domain + provisionalSuffix }
 
 func (m *Split) move(w await.Flags) (*Result, error) {
-	if m.leftover { // It may have been made with another selection.
+	if m.leftover != nil { // It may have been made with another selection.
 		options := lifecycle.DeleteOptions{Purge: true, Yes: true, Timeout: w.Timeout}
 		if err := lifecycle.Delete(m.ctx, m.server, []string{m.provisional()}, options); err != nil {
 			return nil, err

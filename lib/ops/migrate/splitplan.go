@@ -31,7 +31,7 @@ type Split struct {
 
 	site      *site.Site
 	others    []*site.Site // the sites that stay
-	leftover  bool         // an interrupted run has left its provisional copy
+	leftover  *site.Site   // the provisional copy that an interrupted run has left; nil for none
 	selection *ownership.Selection
 	export    *Export
 	handover  *lifecycle.Handover
@@ -146,7 +146,7 @@ func (m *Split) checkLeftover(earlier *state.SiteRow) error {
 		return fault.Hint(fault.New(fault.Failed, "site %s already exists, and is not a copy of %s", earlier.Domain, m.site.Domain),
 			"iwx-site show %s", earlier.Domain)
 	}
-	m.leftover = true
+	m.leftover = &earlier.Site
 	return nil
 }
 
@@ -232,10 +232,8 @@ func (m *Split) list() error {
 		newNames[m.export.Databases[i].Name] = d.Name
 	}
 
-	if m.leftover {
-		m.Steps.Add("delete", "site", m.provisional(), "the copy that an interrupted run has left")
-	}
-	m.Steps = slices.Concat(m.Steps,
+	m.Steps = slices.Concat(
+		leftoverSteps(m.leftover),
 		movingSteps(s, m.User),
 		partSteps("path", m.selection.Paths, nil),
 		partSteps("database", m.selection.Databases, newNames),
@@ -251,6 +249,19 @@ func (m *Split) list() error {
 // rank orders the steps of a split.
 func rank(step plan.Step) int {
 	return slices.Index([]string{"delete", "create", "move", "copy", "revoke", "leave", "keep"}, step.Action)
+}
+
+// leftoverSteps lists the copy of an interrupted run, which may be nil.
+func leftoverSteps(leftover *site.Site) (steps plan.Steps) {
+	if leftover == nil {
+		return nil
+	}
+	const detail = "an interrupted run has left it"
+	steps.Add("delete", "site", leftover.Domain, detail)
+	for _, name := range leftover.DatabaseNames() {
+		steps.Add("delete", "database", name, detail)
+	}
+	return steps
 }
 
 // movingSteps lists the site with the settings that go with it.
