@@ -256,10 +256,6 @@ func (s *Store) DeleteMailDomain(ctx context.Context, domain string) error {
 		if err := t.deleteMail(domain); err != nil {
 			return err
 		}
-		// The domain may return for somebody else, even if it has no owner.
-		if err := t.exec(`DELETE FROM mail_grant WHERE domain = ?`, domain); err != nil {
-			return err
-		}
 		_, err := t.endMailGrants()
 		return err
 	})
@@ -270,6 +266,7 @@ func (t *tx) deleteMail(name string) error {
 	err := t.execAll([]string{
 		`DELETE FROM mail_address WHERE ? IN (name, substr(name, instr(name, '@') + 1))`,
 		`DELETE FROM mail_domain WHERE name = ?`,
+		`DELETE FROM mail_grant WHERE domain = ?`, // The domain may return for somebody else, even if it has no owner.
 	}, name)
 	if err == nil {
 		err = t.revokeSendAs(func(address string) bool { return mail.Domain(address) == name || address == name && name[0] != '@' })

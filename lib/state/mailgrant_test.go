@@ -92,3 +92,18 @@ func TestMailSites(t *testing.T) {
 	step("delete again", end, "[] map[20000:ann] []")
 	step("another customer", withSites(successor), "[{b.org 20000 0 [] false 300}] map[20000:ann] [ann]")
 }
+
+func TestMailGrantEndsWithItsMailDomain(t *testing.T) {
+	t.Parallel()
+	s := newManager(t)
+	if err := s.AddMailDomain(t.Context(), "a.org", "key"); err != nil {
+		t.Fatal(err)
+	}
+	start := withSites(aSite("b.org", "agency", 20001))
+	start.MailGrants = map[string][]string{"agency": {"a.org"}}
+	changeSites(t, s, start)
+	changeSites(t, s, state.SiteChange{DeletedMail: []string{"a.org"}})
+	if grants, err := s.MailGrants(t.Context()); err != nil || len(grants) != 0 {
+		t.Errorf("got %v: %v", grants, err)
+	}
+}
