@@ -203,6 +203,7 @@ func (b *bounds) status(s *Status) {
 		b.texts(&m.Error)
 	}
 	b.texts(&s.LateMail.To, &s.LateMail.Reason)
+	b.sizes("number of held messages", int64(s.HeldMail.Messages))
 	b.length("mail limits", len(s.MailLimits), converge.MaxItems)
 	for i := range s.MailLimits {
 		b.texts(&s.MailLimits[i].What, &s.MailLimits[i].Raise)

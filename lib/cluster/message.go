@@ -76,6 +76,7 @@ type Status struct {
 	Failover   *failover.Report `json:"failover,omitempty"` // nil from an earlier version
 	Reboot     *RebootStatus    `json:"reboot,omitempty"`   // likewise
 	LateMail   mail.Late        `json:"late_mail,omitzero"`
+	HeldMail   mail.Held        `json:"held_mail,omitzero"`
 	MailLimits []mail.Load      `json:"mail_limits,omitempty"` // those that its mail servers have nearly reached
 	OpenProxy  bool             `json:"open_proxy,omitempty"`  // see mailserver.ProxyIsOpen
 

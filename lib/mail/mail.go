@@ -187,6 +187,12 @@ type Late struct {
 	Widespread bool      `json:"widespread,omitempty"` // A mistyped address does not explain it.
 }
 
+// Held describes the mail that is on hold in a server's queue.
+type Held struct {
+	Messages int       `json:"messages"`
+	Since    time.Time `json:"since"` // when the oldest arrived
+}
+
 // Leaf returns the first certificate in an entry of Directory.Certificates, or an empty one if there is none.
 func Leaf(text []byte) *x509.Certificate {
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {

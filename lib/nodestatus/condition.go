@@ -120,7 +120,7 @@ func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition
 				Detail: "it cannot read the manager's backups, and so cannot take over, until you run iwx-node upgrade " + n.Name})
 		}
 	}
-	list = slices.Concat(list, MailLimits(n.Status.MailLimits), LateMail(n.Status.LateMail))
+	list = slices.Concat(list, MailLimits(n.Status.MailLimits), LateMail(n.Status.LateMail), HeldMail("", n.Status.HeldMail, now))
 	list = append(list, OpenProxy(n.Status.OpenProxy)...)
 	for _, path := range n.Status.Full {
 		list = append(list, condition.Condition{Kind: condition.KindDisk, Item: path, State: "nearly full", Severity: condition.Warning,

@@ -122,6 +122,28 @@ func ReadLate(ctx context.Context, root string, before mail.Late, now time.Time)
 	return late(queue, Pile{Reason: before.Reason}, now).AsLate()
 }
 
+// ReadHeld returns the mail that is on hold on a node. It lists the queue only if the number of those messages differs
+// from that in before, which is the previous result.
+func ReadHeld(ctx context.Context, root string, before mail.Held) mail.Held {
+	if queueDir(root) == "" {
+		return mail.Held{}
+	}
+	if len(heldIDs(root)) == before.Messages {
+		return before
+	}
+	queue, _ := Queue(ctx, root) // A broken Postfix is a condition of the server's profile.
+	var pile Pile
+	for i := range queue {
+		if queue[i].Held {
+			pile = pile.with(&queue[i])
+		}
+	}
+	return pile.AsHeld()
+}
+
+// AsHeld summarizes a pile of held messages.
+func (p Pile) AsHeld() mail.Held { return mail.Held{Messages: len(p.IDs), Since: p.Since} }
+
 // relayed returns the outcomes of the last day at the cluster's smart host or the administrator's relayhost, oldest first.
 // Each message and recipient has one; a deferral counts only while the message is queued.
 func (p Places) relayed(ctx context.Context, queue []Waiting, now time.Time) (list []Delivery) {

@@ -18,9 +18,6 @@ import (
 	"iwx/lib/sys/human"
 )
 
-// The note on held messages becomes a warning at this number or age.
-const manyHeld, longHeld = 1000, 7 * 24 * time.Hour
-
 // Conditions returns the conditions of the cluster's mail. Call it on the manager.
 func Conditions(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
 	list := append(limitedSenders(ctx, server), nodestatus.MailLimits(mailserver.NearLimits(ctx, server.Root, true))...)
@@ -45,14 +42,15 @@ func Conditions(ctx context.Context, server *local.Server) ([]condition.Conditio
 func heldMail(held map[string]mailserver.Pile, now time.Time) (list []condition.Condition) {
 	for _, name := range slices.Sorted(maps.Keys(held)) {
 		pile := held[name]
-		c := condition.Condition{Kind: condition.KindHeldMail, Item: name, State: "held", Detail: human.Count(len(pile.IDs), "message", "messages")}
-		if strings.Contains(name, "@") {
-			c.Severity, c.Since, c.Detail = condition.Warning, pile.Since, c.Detail+" ("+pile.Reason+")"
-			c.Hint = fmt.Sprintf("see what is held: iwx-mail queue\nto deliver it: iwx-mail release %[1]s\nto delete it: iwx-mail discard %[1]s", name)
-		} else if c.Detail, c.Advice = c.Detail+", see iwx-mail queue", len(pile.IDs) < manyHeld && now.Sub(pile.Since) < longHeld; !c.Advice {
-			c.Severity, c.Since, c.Hint = condition.Warning, pile.Since, "deliver it with iwx-mail release, or delete it with iwx-mail discard"
+		if !strings.Contains(name, "@") {
+			list = append(list, nodestatus.HeldMail(name, pile.AsHeld(), now)...)
+			continue
 		}
-		list = append(list, c)
+		list = append(list, condition.Condition{
+			Kind: condition.KindHeldMail, Item: name, State: "held", Severity: condition.Warning, Since: pile.Since,
+			Detail: human.Count(len(pile.IDs), "message", "messages") + " (" + pile.Reason + ")",
+			Hint:   fmt.Sprintf("see what is held: iwx-mail queue\nto deliver it: iwx-mail release %[1]s\nto delete it: iwx-mail discard %[1]s", name),
+		})
 	}
 	return list
 }

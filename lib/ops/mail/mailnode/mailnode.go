@@ -48,17 +48,18 @@ func (g *Guard) Run(ctx context.Context) error {
 	}})
 }
 
-// LoadWatcher reports late mail, and the limits that the mail servers have nearly reached.
+// LoadWatcher reports late and held mail, and the limits that the mail servers have nearly reached.
 type LoadWatcher struct {
 	Server  *local.Server
 	Changed func() // wakes the node's reporter
 
-	late, limits atomic.Value // mail.Late and []mail.Load
+	late, held, limits atomic.Value // mail.Late, mail.Held and []mail.Load
 }
 
 // Extend adds the findings to the node's status.
 func (w *LoadWatcher) Extend(s *cluster.Status) {
 	s.LateMail, _ = w.late.Load().(mail.Late)
+	s.HeldMail, _ = w.held.Load().(mail.Held)
 	s.MailLimits, _ = w.limits.Load().([]mail.Load)
 }
 
@@ -70,6 +71,12 @@ func (w *LoadWatcher) Run(ctx context.Context) error {
 				w.late.Store(late)
 				w.Changed()
 			}
+		}
+		wasHeld, _ := w.held.Load().(mail.Held)
+		held := mailserver.ReadHeld(ctx, w.Server.Root, wasHeld)
+		if held != wasHeld {
+			w.held.Store(held)
+			w.Changed()
 		}
 		reported, _ := w.limits.Load().([]mail.Load)
 		if loads := mailserver.NearLimits(ctx, w.Server.Root, false); !slices.Equal(loads, reported) {
