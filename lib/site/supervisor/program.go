@@ -1,14 +1,11 @@
 package supervisor
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -16,7 +13,6 @@ import (
 	"iwx/lib/site/sandbox"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/human"
-	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/process"
@@ -28,32 +24,10 @@ import (
 
 const listenLimit = 30 * time.Second // for a web application to open its port
 
-var variable = input.Pattern(`\$((PORT|HOME)\b|\{(PORT|HOME)\})`)
-
 func (svc *service) isWorker() bool { return svc.Own != nil && !svc.Own.Web }
 
 func (svc *service) keepsOldRelease() bool {
 	return svc.run.keptFor != "" || svc.previous != nil && svc.previous.ended.IsZero()
-}
-
-// ownCommand returns how to start a program. port is nil for a worker.
-func (s *Supervisor) ownCommand(site *unit.Site, svc *unit.Service, port *sandbox.Port, parents []string) *sandbox.Command {
-	c := s.sandboxOf(site, parents)
-	c.Env = slices.Concat(c.Env, svc.Env, s.databaseEnv(svc.Localhost), []string{"LANG=C.UTF-8", "PYTHONUNBUFFERED=1"})
-	values := map[string]string{"HOME": strings.TrimPrefix(svc.Env[0], "HOME=")}
-	if port != nil {
-		values["PORT"] = strconv.Itoa(port.Number)
-	}
-	c.Argv = []string{"/bin/sh", "-c", `unset GOMAXPROCS; cd -P "$1" && shift && exec "$@"`, "sh", filepath.Join(site.Dir, svc.Own.Directory)}
-	for _, word := range svc.Own.Command {
-		c.Argv = append(c.Argv, variable().ReplaceAllStringFunc(word, func(name string) string { return cmp.Or(values[strings.Trim(name, "${}")], name) }))
-	}
-	if port != nil {
-		relay := []string{s.Relay, "--port=" + values["PORT"], fmt.Sprintf("--drain=%ds", (svc.Own.Grace()/time.Second+1)/2)}
-		c.Argv = append(relay, lists.Map(c.Argv, func(word string) string { return "--relay=" + word })...)
-		c.Env, c.Held = append(c.Env, "PORT="+values["PORT"], "GOMAXPROCS=1"), []*os.File{port.Owner}
-	}
-	return c
 }
 
 // releaseFor is releaseOf, and for a program also covers its working directory.
