@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"iwx/lib/inventory"
-	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/lists"
 )
@@ -36,11 +35,16 @@ func operations() []operation {
 		{"rename", 3, (*run).rename},
 		{"clone", 3, (*run).clone},
 		{"split", 2, (*run).split},
+		{"rollback-split", 3, (*run).rollBackSplit},
+		{"grant", 2, (*run).grantDomain},
+		{"queue-mail", 3, (*run).queueMail},
 		{"suspend", 4, (*run).suspend},
 		{"snapshot", 1, (*run).takeSnapshot},
 		{"rollback", 3, (*run).rollBack},
 		{"export-import", 2, (*run).exportAndImport},
 		{"delete-site", 3, (*run).deleteSite},
+		{"reuse-name", 2, (*run).reuseName},
+		{"assign", 3, (*run).assign},
 		{"delete", 3, (*run).deleteAccount},
 	}
 }
@@ -57,10 +61,14 @@ func (r *run) siteAmong(n int) fact {
 	return s
 }
 
-// freeDomain chooses a domain without a site. There are few, so they often change hands.
+// domains returns the domains for sites. There are few, so they often change hands.
+func (r *run) domains() []string {
+	return lists.Map(strings.Split("abcde", ""), func(letter string) string { return letter + r.suffix + ".example" })
+}
+
+// freeDomain chooses a domain without a site.
 func (r *run) freeDomain() string {
-	all := lists.Map(strings.Split("abcde", ""), func(letter string) string { return letter + r.suffix + ".example" })
-	return r.pick(lists.Filter(all, func(name string) bool { return !slices.Contains(r.now.names("", "sites"), name) })...)
+	return r.pick(lists.Filter(r.domains(), func(name string) bool { return !slices.Contains(r.now.names("", "sites"), name) })...)
 }
 
 // word returns a name that belongs to this step.
@@ -96,7 +104,7 @@ func (r *run) addSite() {
 	r.install(s)
 }
 
-// install gives a new site its application, which has a copy of the database login.
+// install gives a new site its application, which has a copy of the database login, and its secrets.
 func (r *run) install(s fact) {
 	r.expect(s, "", "exists")
 	name, root := r.now.get(s, "database"), r.now.root(s)
@@ -104,6 +112,7 @@ func (r *run) install(s fact) {
 	must(`cd %s; { echo '<?php'; grep -h ^define $(grep -l "'%s'" %s/home/database*.php) </dev/null; } >config.php
 		date +%%N >data.txt; chown --reference=. *.*`, root, name, home(s.user))
 	r.fill(s, name)
+	r.plant(s)
 }
 
 // fill gives a new database a table and an event.
@@ -139,8 +148,10 @@ func (r *run) changeDatabases() {
 	case r.now[d] == "":
 		r.do("iwx-database add %s %s", s.name, name)
 		r.fill(s, name)
+		r.plantRow(s.user, name)
 	case r.roll("login", 3) == 0:
-		r.do("echo secret | iwx-database user add %s %s --grant %s=SELECT", s.name, r.word(), name)
+		password := r.newDatabaseUser(s.user, r.word())
+		r.do("echo %s | iwx-database user add %s %s --grant %s=SELECT", password, s.name, r.word(), name)
 		r.expect(fact{s.user, "database_users", r.word(), ""}, "", "exists")
 	default:
 		r.do("iwx-database delete %s %s --yes", s.name, name)
@@ -163,16 +174,16 @@ func (r *run) addHolding() {
 	part := fact{s.user, r.pick("zones", "dns_providers", "addresses"), s.name, ""}
 	switch part.kind {
 	case "zones":
-		r.do("iwx-dns add %s %s TXT hello", s.name, r.word())
+		r.do("iwx-dns add %s %s TXT %s", s.name, r.word(), r.newSecret(s.user, inRecord))
 	case "dns_providers":
-		r.do("iwx-dns provider set ./provider %s", s.name)
+		r.do("echo TOKEN=%s | iwx-dns provider set ./provider %s --credentials -", r.newSecret(s.user, inProvider), s.name)
 	default:
 		part.name = r.word() + "@" + s.name
 		r.prepare("iwx-mail domain add --yes %s", s.name)
-		r.do("echo mail-secret | iwx-mail add %s", part.name)
+		r.do("echo '%s' | iwx-mail add --hash %s", r.newHash(s.user, inMailPassword), part.name)
 		dir, err := mailserver.MakeHome(context.Background(), os.Getenv("IWX_ROOT"), part.name)
 		check(err)
-		must("cd %s; mkdir -p sieve; echo 'keep; # %s' >sieve/own.sieve; ln -s sieve/own.sieve .dovecot.sieve; chown -hR --reference=. .", dir, r.word())
+		must("cd %s; mkdir -p sieve; echo 'keep; # %s' >sieve/own.sieve; ln -s sieve/own.sieve .dovecot.sieve; chown -hR --reference=. .", dir, r.newSecret(s.user, inMailSettings))
 		r.look()
 	}
 	r.expect(part, "", "exists")
@@ -228,36 +239,6 @@ func (r *run) rename() {
 	}
 }
 
-func (r *run) clone() {
-	s := r.site()
-	r.users = nil // The original counts as another account.
-	copied := fact{r.newUser(), "sites", r.freeDomain(), ""}
-	r.do("iwx-site clone %s %s --user %s", s.name, copied.name, copied.user)
-	r.checkNewOwner(copied.user)
-	r.checkCopy(r.now, s, copied)
-	if r.roll("refresh", 3) == 0 {
-		r.write(copied.user)
-		r.do("iwx-site clone %s %s --replace", s.name, copied.name)
-		r.checkCopy(r.now, s, copied)
-	}
-}
-
-func (r *run) split() {
-	s, before := r.siteAmong(2), r.now
-	r.forget(s)
-	moved := fact{r.newUser(), "sites", s.name, ""}
-	r.do("iwx-account split %s %s --yes", s.name, moved.user)
-	r.checkCopy(before, s, moved)
-	if r.now.isOffline(moved) != before.isOffline(s) {
-		failf("the suspension of %s has changed", s.name)
-	}
-	for f, value := range before {
-		if f.user == s.user && mail.Domain(f.name) == s.name && (f.kind != "sites" || f.field == "aliases" || f.field == "own_crontab") {
-			r.expect(fact{moved.user, f.kind, f.name, ""}, f.field, value)
-		}
-	}
-}
-
 // checkCopy fails unless a site has the data of another, and the settings that a clone carries.
 func (r *run) checkCopy(from world, s, copied fact) {
 	ofSite, ofAccount := settings(inventory.Clone)
@@ -287,6 +268,7 @@ func (r *run) suspend() {
 	r.do(tool+" suspend %s", part.name)
 	if r.expect(part, field, "true"); r.roll("back", 2) == 0 {
 		r.visit()
+		r.checkMail()
 		r.do(tool+" resume %s", part.name)
 		r.checkBack(before)
 	}
@@ -299,7 +281,10 @@ func (r *run) takeSnapshot() {
 }
 
 // forget notes that a site is gone, so that a later one with the same database is not mistaken for it.
-func (r *run) forget(s fact) { delete(r.snapshot, r.now.databaseOf(s)) }
+func (r *run) forget(s fact) {
+	delete(r.snapshot, r.now.databaseOf(s))
+	delete(r.splits, s)
+}
 
 // rollBack returns a site or an account to the last snapshot, whatever has happened since.
 func (r *run) rollBack() {
@@ -342,6 +327,13 @@ func (r *run) exportAndImport() {
 		}
 	}
 	for _, s := range r.now.parts(user, "sites") {
+		for _, alias := range r.now.list(s, "aliases") {
+			if r.isTaken(fact{user, s.kind, alias, ""}) {
+				panic(skip{})
+			}
+		}
+	}
+	for _, s := range r.now.parts(user, "sites") {
 		r.forget(s)
 	}
 	r.do("rm -f account.tar; iwx-site export --user %s --to account.tar", user)
@@ -351,9 +343,9 @@ func (r *run) exportAndImport() {
 	}
 	must("test ! -e %s", home(user))
 	r.do("iwx-site import --archive account.tar --yes")
-	r.checkBack(before, "dns_providers")
-	if names := r.now.names(user, "dns_providers"); names != nil {
-		failf("an import has brought the provider logins of %s", names)
+	r.checkBack(before, "dns_providers", "dnssec_keys", "mail_grants")
+	if names := slices.Concat(r.now.names(user, "dns_providers"), r.now.names(user, "dnssec_keys")); names != nil {
+		failf("an import has brought the provider logins or DNSSEC keys of %s", names)
 	}
 }
 
@@ -370,16 +362,42 @@ func (r *run) deleteSite() {
 	r.checkBack(before)
 }
 
+// isNeededByOthers reports whether a fact is about the DNS of a domain in which another account has a site.
+func (r *run) isNeededByOthers(f fact) bool {
+	if f.kind != "zones" && f.kind != "dns_providers" && f.kind != "dnssec_keys" {
+		return false
+	}
+	return slices.ContainsFunc(r.now.parts("", "sites"), func(s fact) bool {
+		return s.user != f.user && slices.Contains(r.now.siteNames(s), f.name)
+	})
+}
+
+// hasDNSOfOthers reports whether an account has such parts. It outlasts its deletion then, without sites.
+func (r *run) hasDNSOfOthers(user string) bool {
+	return differences(nil, r.now, func(f fact) bool { return f.user == user && r.isNeededByOthers(f) }) != ""
+}
+
 func (r *run) deleteAccount() {
 	user, before := r.site().user, r.now
 	r.do("iwx-account delete %s --yes", user)
-	if text := differences(nil, r.now, func(f fact) bool { return f.user == user }); text != "" {
+	isLeft := func(f fact) bool {
+		if f.kind == "account" {
+			return f.user == user && !r.hasDNSOfOthers(user)
+		}
+		return f.user == user && !r.isNeededByOthers(f)
+	}
+	if text := differences(nil, r.now, isLeft); text != "" {
 		failf("a deleted account has left something:%s", text)
 	}
 	if r.roll("back", 3) == 0 {
+		r.checkMail()
 		for _, name := range before.names(user, "sites") {
 			r.do("iwx-backup restore %s", name)
 		}
-		r.checkBack(before)
+		except := []string{"mail_grants"}
+		if slices.ContainsFunc(before.parts(user, "sites"), r.isTaken) { // A site does not rejoin another account's zone.
+			except = append(except, "alone")
+		}
+		r.checkBack(before, except...)
 	}
 }

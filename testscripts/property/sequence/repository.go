@@ -30,7 +30,6 @@ func makeRepository() {
 		rand.Read(data)
 		return data
 	}
-	type object = map[string]any
 	seal := func(key []byte, value object) []byte { // AES-256-CTR with Poly1305-AES
 		text, _ := json.Marshal(value)
 		nonce, oneTime, tag := random(16), [32]byte(slices.Concat(key[48:], key[48:])), [16]byte{}

@@ -4,7 +4,10 @@
 //   - other accounts are unchanged, and a new owner of a domain has nothing of the previous one;
 //   - an operation followed by its inverse gives the same description and data;
 //   - every active site serves a page that writes to its databases, and suspensions are in force;
-//   - whatever was lost was named by the command, and that includes each of the administrator's DNS records.
+//   - whatever was lost was named by the command, and that includes each of the administrator's DNS records;
+//   - no customer has a secret of another, can read it or can log in with it, unless a command has named it. Each
+//     account has one in every place of places.go, and handover.go says what the commands name;
+//   - no customer is signed for the domain of another, and the queued mail of a suspended or deleted one is held.
 //
 // With -roles, every third step is a switchover, a failover or the replacement of a node; see roles.go.
 //
@@ -35,6 +38,7 @@ func Main(args []string) {
 	count := flags.Uint64("seeds", 1, "the number of seeds")
 	length := flags.Int("steps", 20, "the number of steps for each seed")
 	each := flags.Bool("each", false, "run every operation in turn, instead of random ones")
+	only := flags.String("operations", "", "run these operations in turn after creating two accounts, such as add-site,split")
 	roles := flags.Bool("roles", false, "also change the servers' roles, with the help of the script's command account-history")
 	limit := flags.Duration("for", time.Hour, "start no further step after this time")
 	shrinking := flags.Duration("shrink", 2*time.Minute, "the time to spend on shrinking a failure")
@@ -50,10 +54,13 @@ func Main(args []string) {
 	end, failed := time.Now().Add(*limit), false
 	for seed := *first; seed < *first+*count && time.Now().Before(end); seed++ {
 		steps := generate(seed, *each)
+		if *only != "" {
+			steps = named(seed, strings.Split(*only, ","))
+		}
 		if *roles {
 			steps = withRoleChanges(seed, steps)
 		}
-		if *each {
+		if *each || *only != "" {
 			*length = len(steps)
 		}
 		r := c.play(steps, *length, end)
@@ -106,6 +113,20 @@ func generate(seed uint64, each bool) []step {
 	return steps
 }
 
+// named returns the steps that create two customers, and then one for each name of an operation.
+func named(seed uint64, names []string) []step {
+	random, all := rand.New(rand.NewPCG(seed, 0)), operations()
+	var steps []step
+	for _, name := range append([]string{"add", "add"}, names...) {
+		at := slices.IndexFunc(all, func(o operation) bool { return o.name == name })
+		if at < 0 {
+			log.Fatalf("there is no operation %q; see testscripts/property/sequence/operations.go", name)
+		}
+		steps = append(steps, step{all[at], random.Uint64()})
+	}
+	return steps
+}
+
 // cluster is what outlasts a sequence.
 type cluster struct {
 	servers []server // with -roles; the manager comes first
@@ -126,10 +147,23 @@ type run struct {
 	kills    int
 	failure  *failure
 
+	secrets   map[string]*secret // by their text
+	sightings []sighting         // at the time of the last check
+	splits    map[fact]origin    // by the site in its new account
+	uids      map[uint32]bool    // all that its customers have had
+	queued    []queuedMessage
+	grants    []grant
+
+	// opened has the databases that each login opens, while the server has these privileges.
+	opened     map[databaseLogin][]string
+	privileges string
+
 	// These belong to the current step.
-	seed  uint64
-	users []string // the accounts that it may change
-	said  string   // its commands and their output
+	seed        uint64
+	users       []string // the accounts that it may change
+	said        string   // its commands and their output
+	secretsMade int
+	planted     string // the new account, which must have a secret in every place
 }
 
 // A failure ends a run, and skip a step. Both travel as panics.
@@ -150,18 +184,27 @@ func check(err error) {
 func (c *cluster) play(steps []step, length int, end time.Time) *run {
 	c.runs++
 	r := &run{cluster: c, suffix: fmt.Sprint("0", c.runs)}
+	r.secrets, r.splits, r.uids = map[string]*secret{}, map[fact]origin{}, map[uint32]bool{}
 	for _, s := range steps {
 		if len(r.played) < length && r.failure == nil && time.Now().Before(end) {
 			r.try(s)
 		}
 	}
+	if r.queued != nil {
+		must("postsuper -c $IWX_ROOT/etc/postfix -d ALL")
+	}
+	r.deleteAccounts()
+	r.deleteAccounts() // An account keeps a zone as long as another has a site in it.
+	return r
+}
+
+func (r *run) deleteAccounts() {
 	users, _, _ := execute("iwx-account list -H -o user", 0)
 	for _, user := range strings.Fields(users) {
 		if out, _, err := execute("iwx-account delete --purge --yes "+user, 0); err != nil && r.failure == nil {
 			r.failure = &failure{text: "cannot clean up: " + out}
 		}
 	}
-	return r
 }
 
 func (r *run) try(s step) {
@@ -179,7 +222,13 @@ func (r *run) try(s step) {
 		r.done[s.name]++
 	}()
 	r.seed, r.users, r.said = s.seed, nil, ""
+	r.secretsMade, r.planted = 0, ""
 	s.do(r)
+	r.checkSecrets()
+	if r.planted != "" {
+		r.checkPlanted(r.planted)
+	}
+	r.checkMail()
 	r.visit()
 	r.checkServers()
 }
@@ -239,7 +288,7 @@ func (r *run) prepare(format string, args ...any) {
 
 // do runs a command, and checks what it has changed. Now and then it kills the command and repeats it, as an
 // administrator would. The repetition may find the work done and fail, so the caller checks the result.
-func (r *run) do(format string, args ...any) {
+func (r *run) do(format string, args ...any) (killed bool) {
 	line, limit, start := fmt.Sprintf(format, args...), time.Duration(0), time.Now()
 	if r.roll("kill "+format, 6) == 0 {
 		limit = cmp.Or(r.took[format], 300*time.Millisecond) * time.Duration(15+r.roll("when", 80)) / 100
@@ -263,4 +312,5 @@ func (r *run) do(format string, args ...any) {
 		r.checkLosses(before, line+"\n"+out)
 		r.checkRecords(before, line+"\n"+out)
 	}
+	return killed
 }

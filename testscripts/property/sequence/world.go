@@ -3,10 +3,13 @@ package sequence
 import (
 	"bytes"
 	"cmp"
+	"context"
+	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -72,6 +75,24 @@ func (w world) isOffline(s fact) bool {
 	return w.get(s, "suspended")+w.get(accountOf(s.user), "account_suspended") != ""
 }
 
+// list returns a field that is a list of words.
+func (w world) list(part fact, field string) []string {
+	return strings.Fields(strings.Trim(w.get(part, field), "[]"))
+}
+
+// siteNames returns the domain and the aliases of a site.
+func (w world) siteNames(s fact) []string { return append(w.list(s, "aliases"), s.name) }
+
+// usersWithSites returns the accounts that have a system user.
+func (w world) usersWithSites() []string {
+	return lists.Filter(w.names("", "account"), func(user string) bool { return w.parts(user, "sites") != nil })
+}
+
+// isLocked reports whether all sites of a user are offline.
+func (w world) isLocked(user string) bool {
+	return !slices.ContainsFunc(w.parts(user, "sites"), func(s fact) bool { return !w.isOffline(s) })
+}
+
 func accountOf(user string) fact { return fact{user, "account", user, ""} }
 
 func home(user string) string { return os.Getenv("IWX_ROOT") + "/srv/iwx/home/" + user }
@@ -106,7 +127,7 @@ func observe() world {
 		w.add(accountOf(a["user"].(string)), a)
 	}
 	for _, a := range accounts("list") {
-		for _, kind := range []string{"dns_providers", "mail_domains"} {
+		for _, kind := range []string{"dns_providers", "dnssec_keys", "mail_domains"} {
 			domains, _ := a[kind].([]any)
 			for _, domain := range domains {
 				w[fact{a["user"].(string), kind, domain.(string), ""}] = "exists"
@@ -148,10 +169,16 @@ func (r *run) look() {
 	next := observe()
 	r.checkOthers(next)
 	r.now = next
+	r.endGrants()
 }
 
 func (r *run) checkOthers(next world) {
-	if text := differences(r.now, next, func(f fact) bool { return !slices.Contains(r.users, f.user) }); text != "" {
+	// Two fields follow from what others do. A grant ends when its domain changes hands, which checkSignatures covers,
+	// and a zone is alone while no site of any account has its domain.
+	isOfOthers := func(f fact) bool {
+		return !slices.Contains(r.users, f.user) && f.field != "mail_grants" && f.field != "alone"
+	}
+	if text := differences(r.now, next, isOfOthers); text != "" {
 		failf("another account has changed:%s", text)
 	}
 }
@@ -170,6 +197,7 @@ func (r *run) checkLosses(before world, said string) {
 			continue
 		}
 		phrase := map[string]string{"databases": "database.*", "zones": "(zone|records|rename).*", "dns_providers": "provider.*",
+			"dnssec_keys":  "DNSSEC.*",
 			"mail_domains": "mail.*", "addresses": "mail.*"}[f.kind]
 		if !regexp.MustCompile(phrase + `\b` + mail.Domain(f.name) + `\b`).MatchString(said) {
 			failf("%v was lost without being named", f)
@@ -229,11 +257,15 @@ func (r *run) visit() {
 	}
 }
 
+// request fetches a page of a site from the server at an address, and follows its redirect to HTTPS.
 func request(address, host, path string) string {
-	req, err := http.NewRequest(http.MethodGet, "http://"+address+path, nil)
-	check(err)
-	req.Host, req.Close = host, true
-	answer, err := (&http.Client{Timeout: testenv.Wait()}).Do(req)
+	dial := func(ctx context.Context, network, hostAndPort string) (net.Conn, error) {
+		_, port, _ := strings.Cut(hostAndPort, ":")
+		return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(address, port))
+	}
+	selfSigned := &tls.Config{InsecureSkipVerify: true}
+	transport := &http.Transport{DialContext: dial, TLSClientConfig: selfSigned, DisableKeepAlives: true}
+	answer, err := (&http.Client{Transport: transport, Timeout: testenv.Wait()}).Get("http://" + host + path)
 	if err != nil {
 		return err.Error()
 	}
