@@ -174,6 +174,8 @@ func (b *bounds) attempt(a *Attempt) {
 func (b *bounds) status(s *Status) {
 	b.word("state", s.State, reportedStates...)
 	b.names("version or mode", s.Version, s.Mode)
+	b.names("web server", s.SilentWeb.Name)
+	b.texts(&s.SilentWeb.Why)
 	b.numbers("entry or epoch", s.Epoch, s.Done, s.Head, s.Running, s.WaitsAt, s.RetrySeen)
 	b.times("the running entry", s.RunningSince)
 	s.Beyond = 0 // only the manager sets it

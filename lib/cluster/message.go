@@ -79,6 +79,7 @@ type Status struct {
 	HeldMail   mail.Held        `json:"held_mail,omitzero"`
 	MailLimits []mail.Load      `json:"mail_limits,omitempty"` // those that its mail servers have nearly reached
 	OpenProxy  bool             `json:"open_proxy,omitempty"`  // see mailserver.ProxyIsOpen
+	SilentWeb  site.SilentWeb   `json:"silent_web,omitzero"`   // its web server, while that does not answer
 
 	Cache site.CacheCounts `json:"cache,omitzero"` // since its page cache started
 

@@ -46,6 +46,7 @@ const (
 	KindSites           = "sites"            // a server's sites differ from the manager's, or one needs attention
 	KindSiteErrors      = "site errors"      // one server answers a site with far more errors than the others
 	KindSiteCertificate = "site certificate" // a site's certificate is about to expire, or cannot be renewed
+	KindWebServer       = "web server"       // the web server of the sites has stopped answering
 	KindReload          = "reload"           // the reload of a web server or PHP
 	KindFiles           = "files"            // site files or mailboxes are missing
 	KindDatabases       = "databases"        // sites cannot use their databases

@@ -121,7 +121,7 @@ func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition
 		}
 	}
 	list = slices.Concat(list, MailLimits(n.Status.MailLimits), LateMail(n.Status.LateMail), HeldMail("", n.Status.HeldMail, now))
-	list = append(list, OpenProxy(n.Status.OpenProxy)...)
+	list = slices.Concat(list, OpenProxy(n.Status.OpenProxy), webConditions(n.Status.SilentWeb))
 	for _, path := range n.Status.Full {
 		list = append(list, condition.Condition{Kind: condition.KindDisk, Item: path, State: "nearly full", Severity: condition.Warning,
 			Hint: "free up space or inodes on {node}: df -h " + path + "; df -i " + path})
@@ -371,6 +371,9 @@ func localConditions(ctx context.Context, server *local.Server) (list []conditio
 			one.State, one.Severity, one.Hint = "failed", condition.Failed, "fix the cause; iwx-queued retries automatically"
 		case r.Pending():
 			one.State, one.Temporary = "pending", true
+			if r.Waits == state.WaitOld {
+				one.Detail = "it is waiting for old processes to end; see RELOADS in iwx-vhosts(7)"
+			}
 		}
 		list = append(list, one)
 	}

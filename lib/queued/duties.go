@@ -36,6 +36,12 @@ func (d *daemonBase) periodic(name string, pause daemon.Pause, do func(context.C
 	return duty(name, func(ctx context.Context) error { return daemon.Repeat(ctx, d.log, failure, pause, do) })
 }
 
+// watchWeb returns the duty that notices a web server that has stopped answering. changed may be nil.
+func (d *daemonBase) watchWeb(changed func()) daemon.Member {
+	web := &upkeep.WebWatcher{Server: d.Server, Log: d.log, Changed: changed}
+	return d.periodic("web server", daemon.Every(time.Second).OnError(time.Minute), web.Check, "cannot check the web server")
+}
+
 // duties returns what the manager runs.
 func (m *managerDaemon) duties() []daemon.Member {
 	s, log, known, switching := m.Server, m.log, m.profiles.Last, m.role.Switching
@@ -80,6 +86,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 		duty("shutdown", (&handover.Announcer{Sandboxed: s.Sandboxed(), Log: log, Keeper: m.keeper}).Run),
 		duty("alerts", status.ManagerAlerter(s, log, m.rules.Members, switching).Run),
 		duty("self-test", m.selfTest.Run),
+		m.watchWeb(nil),
 		m.periodic("self-test page", daemon.Every(time.Second), page.Update, "cannot set up the self-test"),
 		duty("readiness", (&balancer.Readiness{Server: s, Log: log, Keeper: m.keeper, Mounts: m.mounts.Health}).Run),
 	}, m.commonDuties()...)
@@ -97,6 +104,7 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		duty("report", n.reporter.Run),
 		duty("mounts", n.mounts.Run),
 		duty("self-test", n.selfTest.Run),
+		n.watchWeb(n.replayer.WakeReporter),
 		duty("pulse", n.pulse.Run),
 		duty("sites", n.sites.Run),
 		duty("readiness", (&balancer.Readiness{Server: s, Log: log, Keeper: n.keeper, Mounts: n.mounts.Health, HasBaseline: n.hasBaseline}).Run),
@@ -141,6 +149,7 @@ func (d *daemonBase) commonDuties() []daemon.Member {
 		d.periodic("prune", daemon.Every(time.Hour), (&local.Pruner{Server: s, Log: log}).Prune, "cannot remove old history"),
 		duty("profile", d.keeper.Run),
 		duty("reloads", d.reloader.Run),
+		d.periodic("old processes", daemon.Every(time.Second).OnError(10*time.Second), d.reloader.EndOld, "cannot end old web server processes"),
 		d.periodic("units", daemon.Every(time.Second).OnError(time.Minute), units.Check, "cannot run the PHP of sites"),
 		duty("purges", d.purges.Listen),
 		d.periodic("pipes", daemon.Every(time.Second), pipes.Check, "cannot unblock web server workers"),

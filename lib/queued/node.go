@@ -19,6 +19,7 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/lb/pulse"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/nodestatus"
 	"iwx/lib/nodestatus/logs"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/ops/balancer/pathtest"
@@ -158,6 +159,7 @@ func (n *nodeDaemon) extend(s *cluster.Status) {
 	s.Channel, s.Checks = n.serving, n.serving
 	s.Mirror, s.Full, s.Failover = n.copier.Status(), n.FullDisks(), n.sentry.Report()
 	s.Reboot, s.OpenProxy = maintenance.Report(n.Paths), mailserver.ProxyIsOpen(n.Root)
+	s.SilentWeb = nodestatus.SilentWeb(n.Paths)
 	if count := n.panics.Count(); count.Panics > 0 {
 		s.Panics = &count
 	}

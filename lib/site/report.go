@@ -90,6 +90,12 @@ type MissingPrerequisite struct {
 	Remedy string `json:"remedy"` // the command to run
 }
 
+// SilentWeb describes a web server that has stopped answering. It is zero if there is none.
+type SilentWeb struct {
+	Name string `json:"name"` // of the program and its unit
+	Why  string `json:"why"`
+}
+
 // MaxDrifts is the number of drifts that a report lists.
 const MaxDrifts = 50
 

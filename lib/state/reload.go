@@ -21,13 +21,14 @@ type Reload struct {
 	Waits     ReloadWait // why the last request has not been tried though it is due
 }
 
-// ReloadWait is the reason for which a reload waits for other servers.
+// ReloadWait is the reason for which a reload that is due waits.
 type ReloadWait int
 
 const (
 	NoWait      ReloadWait = iota
 	WaitTurn               // another server reloads
 	WaitStopped            // the reload of another server has failed
+	WaitOld                // the web server has too many old processes
 )
 
 // Pending reports whether the program has not loaded what was requested last.

@@ -124,7 +124,8 @@ func (o *overview) sites(n int) human.Mark {
 	if n == 0 {
 		return o.notSetUp("web", "iwx-site add DOMAIN")
 	}
-	return o.judge(human.Count(n, "site", "sites"), condition.KindSites, condition.KindFiles, condition.KindReload, condition.KindSelfTest, condition.KindSiteErrors)
+	return o.judge(human.Count(n, "site", "sites"), condition.KindSites, condition.KindFiles, condition.KindReload, condition.KindWebServer,
+		condition.KindSelfTest, condition.KindSiteErrors)
 }
 
 func (o *overview) certificates(n int) human.Mark {

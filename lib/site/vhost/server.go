@@ -39,6 +39,7 @@ type Server struct {
 	loaded string // file with the virtual hosts of the last reload
 	shared string // file with the addresses that the virtual hosts share with others
 	tested string // file with the state of the configuration at the last test of a Put
+	aging  string // file with the history of its old processes
 	family host.WebServer
 
 	workerWait time.Duration // how long a reload may take to start a worker
@@ -54,6 +55,7 @@ func Find(root string) (list []*Server) {
 		s.loaded = filepath.Join(host.At(root).Lib, "vhosts.loaded."+s.Name)
 		s.shared = filepath.Join(host.At(root).Lib, "vhosts.shared."+s.Name)
 		s.tested = filepath.Join(host.At(root).Lib, "vhosts.tested."+s.Name)
+		s.aging = filepath.Join(host.At(root).Reloads, "old."+s.Name)
 		if _, err := os.Stat(s.belowRoot(s.config)); err == nil {
 			list = append(list, &s)
 		}

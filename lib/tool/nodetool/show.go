@@ -120,5 +120,14 @@ func (v *statusVerb) Run(c *cli.Context, server *local.Server) error {
 			c.Hint(condition.Hint)
 		}
 	}
-	return view.Nodes(c, server, v.Output, rows)
+	if err := view.Nodes(c, server, v.Output, rows); err != nil || !server.IsManager() || !selection.IsZero() {
+		return err
+	}
+	// The manager has no row, but it serves the sites as the nodes do.
+	if web := nodestatus.SilentWeb(server.Paths); web.Why != "" {
+		c.Warnf("on the manager, %s", web.Why)
+		c.Hint("iwx-cluster-setup status")
+		return cli.Exit(fault.Unhealthy)
+	}
+	return nil
 }

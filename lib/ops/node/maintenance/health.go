@@ -100,7 +100,7 @@ func (v *view) excused(name string) bool { return v.repairs && v.leftDrained(nam
 
 func essential(kind string) bool {
 	return slices.Contains([]string{condition.KindQueue, condition.KindProfile, condition.KindStorage, condition.KindReload,
-		condition.KindMirror, condition.KindReplica, condition.KindPool, condition.KindSelfTest}, kind)
+		condition.KindMirror, condition.KindReplica, condition.KindPool, condition.KindSelfTest, condition.KindWebServer}, kind)
 }
 
 // Explains reports whether a condition is to be expected at this point, and so needs no alert. The alerts already allow

@@ -119,6 +119,16 @@ func TestInstallOnDebian(t *testing.T) {
 		t.Error("Apache's limit was not raised")
 	}
 	s.install("", "mariadb", "apache")
+
+	// The file of an earlier version is replaced, unless the administrator has edited it.
+	former := strings.Replace(workers, slotsLine, "", 1)
+	s.write("etc/apache2/conf-enabled/iwx-workers.conf", former+"# edited\n")
+	s.install("", "apache")
+	s.write("etc/apache2/conf-enabled/iwx-workers.conf", former)
+	s.install("restart apache2\n", "apache")
+	if s.read("etc/apache2/conf-enabled/iwx-workers.conf") != workers {
+		t.Error("Apache has no room for old processes")
+	}
 }
 
 func TestOwnSettingsStay(t *testing.T) {

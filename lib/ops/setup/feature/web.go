@@ -59,11 +59,15 @@ func (i *Installer) modulesStep(web host.WebServer) installer.Step {
 }
 
 // workers raises Debian's limit of 150 concurrent requests to Apache's own default. One slow site could hold them all.
+// These requests take 16 processes. The other slots are for old processes, which finish their connections after a reload.
 const workers = `# Added by iwx-cluster-setup. You may edit this file; it overrides mpm_event.conf.
 <IfModule mpm_event_module>
-	MaxRequestWorkers 400
+` + slotsLine + `	MaxRequestWorkers 400
 </IfModule>
 `
+
+// slotsLine is the line of workers that versions up to 0.2.3036 did not write.
+const slotsLine = "\tServerLimit 64\n"
 
 var workersLimit = input.Pattern(`(?im)^\s*(?:MaxRequestWorkers|MaxClients|ServerLimit|ThreadsPerChild)\s+(\d+)`)
 
@@ -71,17 +75,28 @@ var workersLimit = input.Pattern(`(?im)^\s*(?:MaxRequestWorkers|MaxClients|Serve
 func (i *Installer) workersStep(web host.WebServer) installer.Step {
 	return installer.Step{
 		Needed: func() (string, error) {
-			if web.Tuning == "" || !atomicfile.IsMissing(i.path(web.Tuning)) {
+			if web.Tuning == "" {
+				return "", nil
+			}
+			written, _ := os.ReadFile(i.path(web.Tuning)) // Apache reports an unreadable one
+			isFormer := string(written) == strings.Replace(workers, slotsLine, "", 1)
+			if !isFormer && !atomicfile.IsMissing(i.path(web.Tuning)) {
 				return "", nil
 			}
 			files, _ := filepath.Glob(i.path(web.Base + "/*-enabled/*.conf")) // the pattern is valid
 			for _, file := range append(files, i.path(web.Config)) {
+				if file == i.path(web.Tuning) {
+					continue
+				}
 				text, _ := os.ReadFile(file) // Apache reports an unreadable one
 				for _, found := range workersLimit().FindAllStringSubmatch(string(text), -1) {
 					if stock := []string{"150", "25"}; !slices.Contains(stock, found[1]) {
 						return "", nil
 					}
 				}
+			}
+			if isFormer {
+				return "give " + web.Name + " room for more old processes, and restart it: " + web.Tuning, nil
 			}
 			return "allow " + web.Name + " 400 concurrent requests: " + web.Tuning, nil
 		},

@@ -70,7 +70,7 @@ func Await(c context.Context, editor *sites.Editor, seq uint64, w await.Flags) e
 	defer cancel()
 	err := editor.AwaitReload(ctx)
 	if errors.Is(err, context.DeadlineExceeded) && c.Err() == nil {
-		return fault.New(fault.TimedOut, "timed out after %s: %s has not been reloaded on this server yet; it will be reloaded once site.reload_interval has passed", human.Duration(w.Timeout), editor.Web.Name)
+		return fault.New(fault.TimedOut, "timed out after %s: %s has not been reloaded on this server yet; it will be reloaded once site.reload_interval has passed and enough of its old processes have ended", human.Duration(w.Timeout), editor.Web.Name)
 	}
 	return err
 }

@@ -1,5 +1,6 @@
-// Package reload reloads the web servers after changes of their configuration: at most once in an interval, and on
-// one server of the cluster at a time. Tools request reloads with a Limiter, and the daemon's Reloader carries them out.
+// Package reload reloads the web servers after changes of their configuration: at most once in an interval, on
+// one server of the cluster at a time, and only while earlier reloads have not left too many old processes.
+// Tools request reloads with a Limiter, and the daemon's Reloader carries them out.
 package reload
 
 import (
@@ -13,7 +14,6 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/local"
-	"iwx/lib/site/vhost"
 	"iwx/lib/state"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
@@ -134,9 +134,9 @@ const (
 )
 
 // Wait blocks until the reload with the number request is done, and returns its error. Request 0 is none.
-// Without a daemon, it reloads the program itself. If patient is false, it waits neither for the interval nor
-// for other servers: the daemon reloads in time. It returns nil without a reload if that of another server
-// has failed.
+// Without a daemon, it reloads the program itself. If patient is false, it does not wait for the interval,
+// other servers or old processes: the daemon reloads in time. It returns nil without a reload if that of another
+// server has failed.
 func (l Limiter) Wait(ctx context.Context, kind, name string, request uint64, patient bool) error {
 	pause, took := duePause, wait.Stopwatch()
 	var endNotice func()
@@ -152,7 +152,7 @@ func (l Limiter) Wait(ctx context.Context, kind, name string, request uint64, pa
 			return true, err
 		case r.Tried >= request:
 			return true, fault.New(fault.Failed, "%s", r.Error)
-		case r.Waits == state.WaitStopped || r.Waits == state.WaitTurn && !patient:
+		case r.Waits == state.WaitStopped || r.Waits != state.NoWait && !patient:
 			return true, nil
 		}
 		left, err := l.untilDue(ctx, &r)
@@ -166,8 +166,7 @@ func (l Limiter) Wait(ctx context.Context, kind, name string, request uint64, pa
 		if left > 0 || daemon.Alive(l.Server.Reloads) {
 			return false, nil
 		}
-		_, err = l.reload(ctx, &r) // it is due, and no daemon does it
-		return false, err
+		return false, l.reloadAlone(ctx, &r)
 	})
 }
 
@@ -195,9 +194,12 @@ func (l Limiter) ReloadDue(ctx context.Context, tried func(state.Reload)) (next 
 	return next, err
 }
 
-// inTurn reloads the program if the manager gives this server its turn, and reports the end of the turn.
-// Otherwise it saves why the reload waits. did reports whether a reload was tried.
+// inTurn reloads the program if it has room and the manager gives this server its turn, and reports the end of the
+// turn. Otherwise it saves why the reload waits. did reports whether a reload was tried.
 func (l Limiter) inTurn(ctx context.Context, r *state.Reload) (did bool, err error) {
+	if crowded, err := l.lacksRoom(ctx, r); crowded {
+		return false, err
+	}
 	if l.Turn == nil {
 		return l.reload(ctx, r)
 	}
@@ -272,10 +274,8 @@ func (l Limiter) reload(ctx context.Context, r *state.Reload) (did bool, err err
 	// Have the program load its configuration, unless it is not installed any more.
 	switch r.Kind {
 	case cluster.KindWeb:
-		for _, web := range vhost.Find(l.Server.Root) {
-			if web.Name == r.Name {
-				err = web.Reload(ctx)
-			}
+		if web := l.webServer(r); web != nil {
+			err = web.Reload(ctx)
 		}
 	case kindPHP: // left by version 0.1; sites no longer need it
 	default:

@@ -1,0 +1,69 @@
+package reload
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"iwx/lib/cluster"
+	"iwx/lib/site/vhost"
+	"iwx/lib/state"
+)
+
+// EndOld ends the web servers' old processes that have reached a limit. The daemon calls it every second.
+func (r *Reloader) EndOld(ctx context.Context) error {
+	return r.Limiter().endOld(ctx, func(program string, e vhost.Ending) {
+		r.Log.Info("ended an old web server process", "program", program, "pid", e.PID, "age", e.Age.Round(time.Second), "reason", e.Reason)
+	})
+}
+
+// endOld calls vhost.Server.EndOld for the web servers that iwx has ever reloaded, and ended for each process.
+func (l Limiter) endOld(ctx context.Context, ended func(program string, e vhost.Ending)) error {
+	list, err := l.Server.Store.Reloads(ctx)
+	for _, r := range list {
+		web := l.webServer(&r)
+		if web == nil {
+			continue
+		}
+		waits := r.Pending() && r.Waits == state.WaitOld
+		endings, failed := web.EndOld(vhost.Pressure{Now: l.Now(), Grace: l.Server.Config.Site.ReloadGrace, ReloadWaits: waits})
+		for _, e := range endings {
+			ended(r.Name, e)
+		}
+		err = errors.Join(err, failed)
+	}
+	return err
+}
+
+// lacksRoom reports whether a reload has to wait until old processes have ended, and saves that as the reason.
+func (l Limiter) lacksRoom(ctx context.Context, r *state.Reload) (bool, error) {
+	web := l.webServer(r)
+	if web == nil || !web.IsCrowded() {
+		return false, nil
+	}
+	if r.Waits == state.WaitOld {
+		return true, nil
+	}
+	return true, l.Server.Store.SaveReloadWait(ctx, r, state.WaitOld)
+}
+
+// reloadAlone does the daemon's work for a reload that is due: it makes room, and reloads if there is enough.
+func (l Limiter) reloadAlone(ctx context.Context, r *state.Reload) error {
+	_ = l.endOld(ctx, func(string, vhost.Ending) {}) // A server whose processes cannot be examined is reloaded anyway.
+	if crowded, err := l.lacksRoom(ctx, r); crowded {
+		return err
+	}
+	_, err := l.reload(ctx, r)
+	return err
+}
+
+// webServer returns the web server that r is about, or nil if it is another program or no longer installed.
+func (l Limiter) webServer(r *state.Reload) *vhost.Server {
+	servers := vhost.Find(l.Server.Root)
+	i := slices.IndexFunc(servers, func(web *vhost.Server) bool { return web.Name == r.Name })
+	if r.Kind != cluster.KindWeb || i < 0 {
+		return nil
+	}
+	return servers[i]
+}

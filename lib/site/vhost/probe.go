@@ -1,0 +1,73 @@
+package vhost
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"time"
+
+	"iwx/lib/sys/atomicfile"
+)
+
+const (
+	// probeRequest concerns the server as a whole, so both servers answer it without any site, file or rule.
+	probeRequest = "OPTIONS * HTTP/1.0\r\nHost: default.iwx.invalid\r\n\r\n"
+	probeLimit   = 4 * time.Second
+)
+
+// HasSites reports whether iwx has given the server any sites.
+func (s *Server) HasSites() bool { return atomicfile.Exists(s.File(otherNamesFile)) }
+
+// SeemsStuck reports whether visitors are waiting to be accepted right now, or no worker accepts any. That also happens
+// in a healthy server, so it is only a reason to call Probe.
+func (s *Server) SeemsStuck() bool {
+	p, err := s.processes()
+	return err == nil && p.main != 0 && (p.current == 0 || p.hasBacklog())
+}
+
+// LongestPause returns how long a healthy server may be silent, which it is while it reads its sites.
+func (s *Server) LongestPause() time.Duration { return s.plusReadingTime(8 * time.Second) }
+
+// Probe sends a request to the server's own listener on port 80, and returns a message if no response arrives, else "".
+// Any status will do. For a server that does not run, it returns WhyStopped.
+func (s *Server) Probe(ctx context.Context) (string, error) {
+	p, err := s.processes()
+	if err != nil {
+		return "", err
+	}
+	if p.main == 0 {
+		return s.WhyStopped(ctx)
+	}
+	for _, listener := range p.listeners {
+		if listener.At.Port() != 80 {
+			continue
+		}
+		address := listener.At
+		if address.Addr().IsUnspecified() { // Apache's IPv6 listener takes IPv4 too, and nginx has one for each.
+			address = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 80)
+		}
+		if err := requestOptions(ctx, address); err != nil {
+			return fmt.Sprintf("%s does not answer requests at %s, so no sites are served", s.Name, address), ctx.Err()
+		}
+		break
+	}
+	return "", nil
+}
+
+func requestOptions(ctx context.Context, address netip.AddrPort) error {
+	ctx, cancel := context.WithTimeout(ctx, probeLimit)
+	defer cancel()
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address.String())
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	if _, err := io.WriteString(conn, probeRequest); err != nil {
+		return err
+	}
+	_, err = conn.Read(make([]byte, 4096))
+	return err
+}
