@@ -3,6 +3,7 @@ package converge
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"log/slog"
 	"maps"
 	"slices"
@@ -29,6 +30,16 @@ type Applier interface {
 	// The item has the spec that was applied last, or begun.
 	Remove(ctx context.Context, item Item) error
 }
+
+// ErrBusy means that an applier needs a lock that another process has. That process may be waiting for the converger's
+// own lock, so the converger releases it for a moment, and then begins again.
+var ErrBusy = errors.New("busy")
+
+// These limit how long a converger gives way to other processes before a busy item counts as failed.
+const (
+	busyAttempts = 140
+	busyPause    = 100 * time.Millisecond
+)
 
 // Journal stores what converging needs after a crash. Each method returns when its data is
 // on the disk.
@@ -257,7 +268,7 @@ func (c *Converger) Adopt(ctx context.Context, items []Item) error {
 }
 
 // converge saves rev as the desired document and applies it; with nil, it applies the saved document, if
-// there is one. scope selects the items to try. It holds c.Lock meanwhile.
+// there is one. scope selects the items to try.
 func (c *Converger) converge(ctx context.Context, rev *Revision, scope scope) (Status, error) {
 	if rev != nil {
 		doc, err := rev.Document.asStored()
@@ -266,6 +277,22 @@ func (c *Converger) converge(ctx context.Context, rev *Revision, scope scope) (S
 		}
 		rev = &Revision{Version: rev.Version, Document: doc}
 	}
+	for range busyAttempts {
+		passing, giveWay := context.WithCancelCause(ctx)
+		status, err := c.attempt(passing, rev, scope, giveWay)
+		giveWay(nil)
+		if !errors.Is(context.Cause(passing), ErrBusy) {
+			return status, err
+		}
+		if err := wait.Sleep(ctx, busyPause); err != nil {
+			return status, err
+		}
+	}
+	return c.attempt(ctx, rev, scope, nil)
+}
+
+// attempt makes one pass over the items for converge. It holds c.Lock meanwhile.
+func (c *Converger) attempt(ctx context.Context, rev *Revision, scope scope, giveWay context.CancelCauseFunc) (Status, error) {
 	if c.Lock != nil {
 		unlock, err := c.Lock(ctx)
 		if err != nil {
@@ -287,7 +314,9 @@ func (c *Converger) converge(ctx context.Context, rev *Revision, scope scope) (S
 		return saved.Status, nil
 	}
 	p := &pass{converger: c, scope: scope, version: saved.Desired.Version, items: saved.Desired.Items, begun: saved.Begun, old: saved.Status}
-	if p.run(ctx); ctx.Err() != nil {
+	p.giveWay = giveWay
+	p.run(ctx)
+	if ctx.Err() != nil {
 		return saved.Status, ctx.Err()
 	}
 	// Drop the failures of items that are no longer desired nor to be removed.

@@ -25,6 +25,9 @@ type pass struct {
 	old       Status
 	removals  []Result
 	results   []Result
+
+	// giveWay cancels the pass because an applier is busy. It is nil in the last attempt, where that item fails instead.
+	giveWay context.CancelCauseFunc
 }
 
 // run removes the items that are no longer desired, the last begun first, and then applies the desired ones,
@@ -221,8 +224,12 @@ func (p *pass) try(ctx context.Context, item Item, removal bool, waitsFor string
 	}
 	began := p.converger.Now()
 	state, err := p.change(ctx, item, removal)
-	if r.State = state; err != nil {
+	r.State = state
+	if err != nil {
 		r.Error = firstLine(err)
+	}
+	if errors.Is(err, ErrBusy) && p.giveWay != nil {
+		p.giveWay(ErrBusy)
 	}
 	if ctx.Err() == nil {
 		p.note(item, removal, state, p.converger.Now().Sub(began))

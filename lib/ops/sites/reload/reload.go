@@ -6,6 +6,7 @@ package reload
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"time"
@@ -70,13 +71,24 @@ func (l Limiter) lock(ctx context.Context) (unlock func(), err error) {
 	return func() { f.Close() }, nil
 }
 
+// LockSitesForApplier takes the lock of the sites for an applier, whose converger holds the lock of the profile. Commands
+// take the two in the opposite order, so it soon gives up with converge.ErrBusy instead of waiting for one of them.
+func LockSitesForApplier(ctx context.Context, server *local.Server) (*os.File, error) {
+	lock, err := daemon.WaitLock(ctx, server.SiteLock, 2*time.Second, "changing sites")
+	if fault.CodeOf(err) == fault.Busy {
+		return nil, fmt.Errorf("%w: another process is changing sites", converge.ErrBusy)
+	}
+	return lock, err
+}
+
 // lockSites gets the lock of the sites and this server's turn to reload. The caller closes sites and calls
 // end. It never waits for one while it has the other: a turn can come after minutes, and changes of sites
 // wait for reloads.
 func (l Limiter) lockSites(ctx context.Context) (sites *os.File, end func(), err error) {
 	for {
 		// Wait until the lock is free, but do not hold it while waiting for the turn.
-		if sites, err = daemon.WaitLock(ctx, l.Server.SiteLock, desired.LockWait, "changing sites"); err != nil {
+		sites, err = LockSitesForApplier(ctx, l.Server)
+		if err != nil {
 			return nil, nil, err
 		}
 		if err := flock.Unlock(sites); err != nil {

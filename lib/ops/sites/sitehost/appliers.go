@@ -16,7 +16,6 @@ import (
 	"iwx/lib/site/sftp"
 	"iwx/lib/site/siteitem"
 	"iwx/lib/state"
-	"iwx/lib/sys/daemon"
 )
 
 // Appliers returns the appliers of the items that prepare a server for sites. turn may be nil, see reload.AskTurn.
@@ -54,7 +53,7 @@ func (a passwordApplier) Remove(ctx context.Context, _ converge.Item) error {
 }
 
 func (a passwordApplier) allow(ctx context.Context, allowed bool) error {
-	lock, err := daemon.WaitLock(ctx, a.SiteLock, desired.LockWait, "changing sites")
+	lock, err := reload.LockSitesForApplier(ctx, a.Server)
 	if err != nil {
 		return err
 	}
