@@ -16,7 +16,8 @@ import (
 
 var (
 	expansion = input.Pattern(`\$\w+|\$\{\w+\}`)
-	field     = input.Pattern(`^[\d*][\d*/,-]*\s`) // of the time
+	field     = input.Pattern(`^[\d*][\d*/,-]*\s`)            // of the time
+	cutWord   = input.Pattern(`(\+|://\S*|[=?]\S*|\s\+\S*)$`) // the start of a URL, a value or a format of date(1)
 	program   = input.Pattern(`^[\w./+-]+$`)
 )
 
@@ -87,7 +88,7 @@ func (c *cronEnv) job(j Job) error {
 		return errors.New("the schedule has six fields, but cron(8) expects five: MINUTE HOUR DAY MONTH WEEKDAY")
 	case strings.HasSuffix(command, `\`):
 		return errors.New("cron(8) does not support backslash continuations: write the command on one line")
-	case hasPercent && (syntaxError != "" || strings.HasSuffix(command, "+")) && c.syntax(uncut) == "": // as in date +%F
+	case hasPercent && (syntaxError != "" || cutWord().MatchString(command)) && c.syntax(uncut) == "":
 		return fmt.Errorf("cron(8) treats %% as the end of the command: write %s %s", j.Schedule, strings.ReplaceAll(uncut, "%", `\%`))
 	case syntaxError != "":
 		return fmt.Errorf("%s cannot parse the command: %s", c.shell, syntaxError)

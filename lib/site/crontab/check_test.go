@@ -27,6 +27,10 @@ func TestCheck(t *testing.T) {
 		"SHELL=bash":                                    "bash is not a shell on this server: write SHELL=/bin/sh, or remove the line",
 		`PATH="$HOME/bin:$PATH"`:                        "cron(8) does not expand $HOME in the value of PATH: spell out the value, as in PATH=/usr/local/bin:/usr/bin:/bin",
 		"@daily date +%F >>log":                         `cron(8) treats % as the end of the command: write @daily date +\%F >>log`,
+		"@daily ls https://example.org/?key=a%2Bb":      `cron(8) treats % as the end of the command: write @daily ls https://example.org/?key=a\%2Bb`,
+		"@daily ls https://example.org/a%20b":           `cron(8) treats % as the end of the command: write @daily ls https://example.org/a\%20b`,
+		"@daily ls -d key=a%2Bb":                        `cron(8) treats % as the end of the command: write @daily ls -d key=a\%2Bb`,
+		"@daily date +week-%V":                          `cron(8) treats % as the end of the command: write @daily date +week-\%V`,
 		`@daily tar cf "$(date +%Y\%m).tar" .`:          `cron(8) treats % as the end of the command: write @daily tar cf "$(date +\%Y\%m).tar" .`,
 	} {
 		if _, err := Check(t.Context(), "tab", line+"\n@daily true"); err == nil || err.Error() != "tab:1: "+want {
@@ -43,6 +47,7 @@ PATH=/usr/local/bin:/usr/bin:/bin
 @daily echo "a – b" 'c “d”' # – e
 @daily if true; then ls; fi
 @daily cat%Hello%it's me
+@daily cat - joe%Dear Joe,%see https://example.org/
 @daily date +\%F
 @daily A=b bin/own.sh
 @daily ~/own.sh
