@@ -91,6 +91,9 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 		if s.Programs[i].Command = strings.Split(string(text), "\x00"); !clean {
 			reasons = append(reasons, "the command of "+p.String()+" still names the original's database or login")
 		}
+		if p.Web && !r.moving { // Its settings can be anywhere and in any language, so no search could clear it.
+			reasons = append(reasons, "its "+p.String()+" may share a database, a cache or a queue with the original")
+		}
 		if !p.Web && !r.moving {
 			r.result.Notes = append(r.result.Notes, "a copy's workers start out stopped: iwx-site program start "+s.Domain+" "+p.Name)
 		}
