@@ -63,10 +63,10 @@ func Parts() []Part {
 		},
 		{
 			Name: "programs", Covered: described | Clone | Rollback,
-			Fields: []string{"site.Settings Programs", "site.Program Name Command Directory Web Copies StopTimeout"},
+			Fields: []string{"site.Settings Programs", "site.Program Name Command Directory Web Copies StopTimeout EnvFile Static"},
 		},
 		{
-			Name: "programs", Covered: described | Clone, // A rollback neither starts nor stops a worker.
+			Name: "programs", Covered: described | Clone, // A rollback neither starts nor stops a program.
 			Fields: []string{"site.Program Stopped"},
 		},
 		{

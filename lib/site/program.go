@@ -21,7 +21,9 @@ type Program struct {
 	Web         bool     `json:"web,omitempty"`          // it answers all requests to the site
 	Copies      int      `json:"copies,omitempty"`       // of a worker, in the whole cluster; 0 for one
 	StopTimeout int      `json:"stop_timeout,omitempty"` // seconds; 0 for a minute
-	Stopped     bool     `json:"stopped,omitempty"`      // only a worker can be
+	Stopped     bool     `json:"stopped,omitempty"`      // a web application then answers with status 503
+	EnvFile     string   `json:"env_file,omitempty"`     // has its variables; relative to Site.Dir
+	Static      []string `json:"static,omitempty"`       // "PATH=DIR"; see StaticDirectories
 }
 
 const (
@@ -50,8 +52,23 @@ func (p Program) Grace() time.Duration {
 func (p Program) IsActiveWorker() bool { return !p.Web && !p.Stopped }
 
 // HasWebApplication reports whether one of the site's programs answers its requests.
-func (s *Settings) HasWebApplication() bool {
-	return slices.ContainsFunc(s.Programs, func(p Program) bool { return p.Web })
+func (s *Settings) HasWebApplication() bool { return s.WebApplication() != nil }
+
+// WebApplication returns the program that gets the site's requests, even if it is stopped, or nil.
+func (s *Settings) WebApplication() *Program {
+	for i := range s.Programs {
+		if s.Programs[i].Web {
+			return &s.Programs[i]
+		}
+	}
+	return nil
+}
+
+// NeedsFormatApplications reports whether a program has a setting that servers before FormatApplications do not know.
+func (s *Settings) NeedsFormatApplications() bool {
+	return slices.ContainsFunc(s.Programs, func(p Program) bool {
+		return p.EnvFile != "" || len(p.Static) > 0 || p.Web && p.Stopped
+	})
 }
 
 // ApplicationService is the name of the site's web application, see host.Paths.SiteSocket.
@@ -72,7 +89,7 @@ func (s *Settings) CheckPrograms() error {
 		if !programName().MatchString(p.Name) || names[p.Name] {
 			return fault.New(fault.Usage, "program %.50q needs a unique name of up to 30 lower-case letters, digits and hyphens", p.Name)
 		}
-		if err := p.check(); err != nil {
+		if err := cmp.Or(p.check(), p.checkStatic(s.Docroot)); err != nil {
 			return fault.Errorf("%s: %w", p, err)
 		}
 		names[p.Name] = true
@@ -95,12 +112,14 @@ func (p Program) check() error {
 		return fault.New(fault.Usage, "expected a command of 1 to %d bytes of text", maxCommand)
 	case p.Directory != "" && !isAppDir(p.Directory):
 		return fault.New(fault.Usage, "directory %.100q is not a path of up to 500 bytes in %s, %s or %s", p.Directory, RootName, HomeName, SitesName)
+	case p.EnvFile != "" && !isAppDir(p.EnvFile):
+		return fault.New(fault.Usage, "variables file %.100q is not a path of up to 500 bytes in %s, %s or %s", p.EnvFile, RootName, HomeName, SitesName)
 	case p.Copies < 0 || p.Copies > maxCopies:
 		return fault.New(fault.Usage, "expected 1 to %d copies, not %d", maxCopies, p.Copies)
 	case p.StopTimeout < 0 || p.StopTimeout > maxStopTimeout:
 		return fault.New(fault.Usage, "expected a stop timeout of 1 to %d seconds, not %d", maxStopTimeout, p.StopTimeout)
-	case p.Web && (p.Copies > 1 || p.Stopped):
-		return fault.New(fault.Usage, "it starts on demand on each server; only workers have copies or can be stopped")
+	case p.Web && p.Copies > 1:
+		return fault.New(fault.Usage, "it starts on demand on each server; only workers have copies")
 	}
 	return nil
 }

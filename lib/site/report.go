@@ -68,7 +68,8 @@ type Report struct {
 // Since FormatSizes, a site can set its number of PHP workers and the size of its opcache.
 // Since FormatCache, it can have a page cache. Since FormatShield, it can have CacheRules, a LoginLimit and a Shield.
 // Since FormatPrograms, it can have its own crontab.
-const Format = FormatPrograms
+// Since FormatApplications, its programs can have the settings that Settings.NeedsFormatApplications looks for.
+const Format = FormatApplications
 
 // The first Format with each of these abilities.
 const (
@@ -80,6 +81,8 @@ const (
 	FormatCache    = 7
 	FormatShield   = 8
 	FormatPrograms = 9
+
+	FormatApplications = 10
 )
 
 // MissingPrerequisite is something that sites need and a server lacks.

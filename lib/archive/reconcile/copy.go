@@ -18,7 +18,7 @@ func CopyOf(original, have *archive.Account, domain string) *archive.Account {
 	copied.User, copied.Sites, copied.Databases = have.User, copied.Sites[:1], nil
 	s := &copied.Sites[0]
 	for i, p := range s.Programs { // They might work on the original's queue.
-		s.Programs[i].Stopped = !p.Web
+		s.Programs[i].Stopped = p.Stopped || !p.Web
 	}
 	s.Domain = domain
 	for i, d := range original.Databases {

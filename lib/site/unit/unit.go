@@ -179,9 +179,10 @@ func (u Units) For(spec *site.Spec) (*Site, error) {
 	for _, p := range spec.Programs {
 		copies := max(1, p.Copies)
 		p.Directory, p.Copies = cmp.Or(p.Directory, s.Docroot), 0 // Adding a copy does not restart the others.
+		p.Static = nil                                            // Only the web server needs these.
 		svc := Service{Own: &p, Env: u.Environment(&spec.Site), Restarts: spec.Restarts, Localhost: spec.Localhost}
 		svc.Config = strings.Join(spec.PHPSettings, "\n") // A program reads these when it starts.
-		if p.Web {
+		if p.Web && !p.Stopped {
 			svc.Name, svc.Client = spec.ApplicationService(), u.WebUser
 			s.Services = append(s.Services, svc)
 		}

@@ -162,6 +162,8 @@ type Fields struct {
 	Proxy        string   // http://HOST:PORT, https://HOST:PORT or unix:PATH that answers all requests; "" for none
 	ProxySocket  string   // the PATH of such a Proxy
 	Application  string   // a unique name if Proxy is the site's web application; "" otherwise
+
+	Static []site.Static // what the web server serves itself instead of the web application, with absolute directories
 }
 
 // FieldsOf returns the values that a template gets for a site. Unless root is "", all paths begin with a
@@ -182,8 +184,12 @@ func FieldsOf(root string, one *site.Site) Fields {
 	if one.HasOwnApache() {
 		f.Own = mark + host.At("").SiteSocket(one.ApacheService())
 	}
-	if one.HasWebApplication() {
+	if application := one.WebApplication(); application != nil {
 		f.Application = strings.ReplaceAll(one.ApplicationService(), "_", "-")
+		for _, static := range application.StaticDirectories() {
+			static.Directory = filepath.Join(f.Dir, static.Directory)
+			f.Static = append(f.Static, static)
+		}
 	}
 	if one.UsesVarnish() {
 		f.Cache = one.Key()

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"os"
@@ -46,6 +47,8 @@ type grammar struct {
 	Port   int           `hidden:"" help:"Port of the web application to relay to (internal)."`
 	Drain  time.Duration `hidden:"" help:"Time for the web application's last requests (internal)."`
 
+	Variables string `hidden:"" help:"Print the shell commands that set the variables in this file (internal)."`
+
 	Localhost bool `hidden:"" help:"Forward the sites' database connections (internal)."`
 	Cache     bool `hidden:"" help:"Run the page cache (internal)."`
 	Locks     bool `hidden:"" help:"Take the sites' file locks on the manager (internal)."`
@@ -60,6 +63,9 @@ func (*grammar) Daemon() {}
 func (g *grammar) Run(c *cli.Context) error {
 	if g.Server != nil {
 		return g.relay(c)
+	}
+	if g.Variables != "" {
+		return printVariables(c, g.Variables)
 	}
 	if g.Locks {
 		return locks.Serve(c, locks.Socket, c.Getenv, daemon.Ready)
@@ -114,6 +120,19 @@ func (g *grammar) Run(c *cli.Context) error {
 		daemon.Member{Name: "releases", Run: s.WatchReleases},
 		daemon.Member{Name: "slices", Run: s.WatchSlices},
 		daemon.Member{Name: "jobs", Run: s.AdoptJobs})
+}
+
+// printVariables is run by the script that starts a site's program, as the site's user. Its error lacks the name of this
+// tool, because the daemon skips such lines when it looks for the reason of an exit.
+func printVariables(c *cli.Context, file string) error {
+	script, err := sandbox.Exports(file)
+	if err != nil {
+		fmt.Fprintln(c.LogStream(), err)
+		return cli.Exit(fault.Failed)
+	}
+	_, unescaped, _ := c.Streams()
+	_, err = fmt.Fprint(unescaped, script)
+	return err
 }
 
 // runCache is iwx-cache.service.

@@ -81,7 +81,8 @@ func Tool() cli.Tool {
 			"template apply": `iwx-site template apply shop --dry-run
 				iwx-site template apply shop --wait`,
 			"program set": `iwx-site program set app.example web --web --dir home/current -- node server.js
-				iwx-site program set shop.example queue --copies 4 --dir home/shop -- php artisan queue:work`,
+				iwx-site program set shop.example queue --copies 4 --dir home/shop -- php artisan queue:work
+				iwx-site program set app.example web --env-file home/app.env --static public_html/static`,
 			"cron set": `iwx-site cron set example.org crontab
 				echo '*/5 * * * * php public_html/wp-cron.php' | iwx-site cron set example.org -`,
 			"cron show": `iwx-site cron show example.org >crontab`,

@@ -48,6 +48,8 @@ type needs struct {
 	crontab   string // a site with its own crontab, "" for none
 	localhost string // a site that reaches database.server as localhost, "" for none
 	names     string // a site that needs site.FormatNames, "" for none
+
+	applications string // a site that needs site.FormatApplications, "" for none
 }
 
 // askLimit is how long a change waits for nodes to report what they have.
@@ -83,6 +85,9 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 		}
 		if len(spec.Programs) > 0 && !spec.Suspended {
 			need.programs = spec.Domain
+		}
+		if spec.NeedsFormatApplications() {
+			need.applications = spec.Domain
 		}
 		if spec.Additional || len(specs) == 2 && specs[0].UID == specs[1].UID { // or a site is renamed
 			need.shared = spec.Domain
@@ -167,6 +172,8 @@ func (need *needs) checkOwn(n *cluster.Node) error {
 		return tooOld(need.extended, "does not support these PHP settings", upgrade)
 	case need.programs != "" && predates(site.FormatPrograms):
 		return tooOld(need.programs, "does not support web applications and workers", upgrade)
+	case need.applications != "" && predates(site.FormatApplications):
+		return tooOld(need.applications, "does not support these settings of a program", upgrade)
 	case need.cached != "" && n.Status.SiteFormat > 0 && n.Status.SiteFormat < site.FormatCache:
 		return tooOld(need.cached, "does not support --cache", install)
 	case need.shield != "" && n.Status.SiteFormat > 0 && n.Status.SiteFormat < site.FormatShield:

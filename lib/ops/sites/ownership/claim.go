@@ -142,6 +142,12 @@ func (v *view) search(ctx context.Context, settled *Map) error {
 			}
 			v.follow(settled, word)
 		}
+		if p.EnvFile != "" {
+			v.follow(settled, p.EnvFile)
+		}
+		for _, static := range p.StaticDirectories() {
+			v.follow(settled, static.Directory)
+		}
 	}
 	for i := 0; i < len(v.pending) && err == nil; i++ {
 		v.read(settled, v.pending[i], ReadText(root, v.pending[i], searchSize))

@@ -29,12 +29,18 @@ type way struct {
 	url, name string
 }
 
-// FindPublic follows the document roots of the sites, and the links in them.
+// FindPublic follows the document roots and static directories of the sites, and the links in them.
 func FindPublic(ctx context.Context, t Tree, list []*site.Site) (*Public, error) {
 	p := &Public{tree: t}
 	for _, s := range lists.Filter(list, (*site.Site).ServesFiles) {
 		root, _ := t.Resolve(s.RelativeRoot())
 		p.ways = append(p.ways, way{s, "/", root})
+	}
+	for _, s := range lists.Filter(list, (*site.Site).HasWebApplication) {
+		for _, static := range s.WebApplication().StaticDirectories() {
+			dir, _ := t.Resolve(static.Directory)
+			p.ways = append(p.ways, way{s, static.Path, dir})
+		}
 	}
 	seen := map[way]bool{}
 	for i := 0; i < len(p.ways); i++ {

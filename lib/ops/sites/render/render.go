@@ -77,6 +77,11 @@ func VHost(server *local.Server, web *vhost.Server, s *site.Site) (string, error
 		other, _ := web.Render(s.Template, without)
 		return other != text
 	}
+	withoutStatic := f
+	withoutStatic.Static = nil
+	if f.Static != nil && !has(withoutStatic) {
+		return unsupported("--static", ".Static")
+	}
 	plain := f
 	switch plain.Redirect, plain.KeepsPath, plain.Proxy, plain.ProxySocket = "", false, "", ""; {
 	case s.Redirect != "" && !has(plain):

@@ -98,7 +98,11 @@ func checkRules(ctx context.Context, server *local.Server, domain string) (list 
 		if why, hint := WorkersWait(server, &row.Spec); why != "" && (domain == "" || row.Domain == domain) {
 			list = append(list, siteWarning(&row.Site, "failing", why, hint))
 		}
-		if row.Deleted || row.Suspended || !row.ServesFiles() || domain != "" && row.Domain != domain || ctx.Err() != nil {
+		if row.Deleted || row.Suspended || domain != "" && row.Domain != domain || ctx.Err() != nil {
+			continue
+		}
+		if !row.ServesFiles() {
+			list = append(list, checkApplication(server.Root, &row.Site)...)
 			continue
 		}
 		if storage.Exported(row.Dir) || server.Config.Storage.Server != "" {
