@@ -27,6 +27,8 @@ func TestEqual(t *testing.T) {
 				t.Errorf("%s: an empty list differs from none", field.Name)
 			}
 			v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+		case v.Kind() == reflect.Map:
+			v.Set(reflect.ValueOf(map[string]string{"x": "y"}))
 		case v.Type() == reflect.TypeFor[Limits]():
 			v.Set(reflect.ValueOf(Limits{Tasks: 1}))
 		default:
