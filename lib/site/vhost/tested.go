@@ -131,7 +131,7 @@ func (s *Server) readTested() (t tested) {
 // containedDirectives are the directives, in lower case, that define nothing for other virtual hosts, and for which
 // Apache's test needs no file. A missing DocumentRoot is only a warning.
 const containedDirectives = `<virtualhost <directory <directorymatch <location <locationmatch <files <filesmatch <if <elseif <else> <ifmodule
-	servername serveralias serveradmin documentroot directoryindex alias options allowoverride require errordocument
+	servername serveralias serveradmin documentroot directoryindex alias options allowoverride require errordocument addoutputfilterbytype
 	sethandler proxypass proxypassmatch proxytimeout limitrequestbody redirect redirectmatch rewriteengine rewritecond rewriterule header requestheader setenv`
 
 // containedLines returns the sets of containedDirectives and of the lines of the built-in template.
