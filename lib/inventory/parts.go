@@ -63,7 +63,7 @@ func Parts() []Part {
 		},
 		{
 			Name: "programs", Covered: described | Clone | Rollback,
-			Fields: []string{"site.Settings Programs", "site.Program Name Command Directory Web Copies StopTimeout EnvFile Static"},
+			Fields: []string{"site.Settings Programs", "site.Program Name Command Directory Web Copies StopTimeout StopFirst EnvFile Static"},
 		},
 		{
 			Name: "programs", Covered: described | Clone, // A rollback neither starts nor stops a program.
@@ -149,7 +149,7 @@ func Parts() []Part {
 			Tables: []string{"domain_owner", "former_part"},
 			Fields: []string{
 				"site.Account User UID Dir Home Root InForce",
-				"site.Site CreatedAt CreatedBy Restarts Purges Additional SuspendedWithAccount SuspendedForSplit",
+				"site.Site CreatedAt CreatedBy Restarts Purges Exchanges Additional SuspendedWithAccount SuspendedForSplit",
 				"archive.Site Created",
 				"site.Database Site Own",
 				"dns.Zone IsSite Week Hosts Cuts Texts Mail",

@@ -58,6 +58,9 @@ func (d *daemonBase) services() (services channel.Services, end func()) {
 			return d.Identity.Name
 		}),
 		unit.StartService: channel.Answering(unit.On(d.Root, nil).AwaitStart),
+		unit.ProgramsService: channel.Answering(func(_ context.Context, domain string) []unit.ProgramState {
+			return unit.On(d.Root, nil).ProgramStates(domain)
+		}),
 		unit.CacheService: channel.Answering(d.purges.AskCache),
 		purge.Service:     d.purges.Serve,
 		storage.WriteService: channel.Answering(func(ctx context.Context, r storage.WriteRequest) string {

@@ -24,6 +24,7 @@ type Program struct {
 	Stopped     bool     `json:"stopped,omitempty"`      // a web application then answers with status 503
 	EnvFile     string   `json:"env_file,omitempty"`     // has its variables; relative to Site.Dir
 	Static      []string `json:"static,omitempty"`       // "PATH=DIR"; see StaticDirectories
+	StopFirst   bool     `json:"stop_first,omitempty"`   // the old release exits before the new one starts, as a worker always does
 }
 
 const (
@@ -67,7 +68,7 @@ func (s *Settings) WebApplication() *Program {
 // NeedsFormatApplications reports whether a program has a setting that servers before FormatApplications do not know.
 func (s *Settings) NeedsFormatApplications() bool {
 	return slices.ContainsFunc(s.Programs, func(p Program) bool {
-		return p.EnvFile != "" || len(p.Static) > 0 || p.Web && p.Stopped
+		return p.EnvFile != "" || len(p.Static) > 0 || p.StopFirst || p.Web && p.Stopped
 	})
 }
 

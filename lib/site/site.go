@@ -28,6 +28,10 @@ type Site struct {
 	Restarts int `json:"restarts,omitempty"` // number of times that iwx-site restart has replaced its PHP
 	Purges   int `json:"purges,omitempty"`   // number of times that its page cache was emptied on request
 
+	// Exchanges counts the restarts that followed an exchange of its files, as by a rollback. The old release of its web
+	// application must not outlive one of those: it would write to the discarded files. Older servers only see the restart.
+	Exchanges int `json:"exchanges,omitempty"`
+
 	// DatabaseSalt changes the database password, which is derived from it and the CA key; "" for the first password.
 	DatabaseSalt string `json:"database_salt,omitempty"`
 

@@ -41,6 +41,9 @@ type Relay struct {
 	Port  int
 	Drain time.Duration // the time for its last requests
 
+	// Admission, if set, keeps visitors from a web application until a byte arrives there.
+	Admission io.Reader
+
 	refusals refusals
 	apache   backends
 }
@@ -75,6 +78,9 @@ func (r *Relay) Run(ctx context.Context) error {
 		conn, err := net.Dial("tcp", RelayAddress)
 		return err == nil && conn.Close() == nil, nil
 	})
+	if err == nil && r.Admission != nil {
+		err = awaitAdmission(running, r.Admission)
+	}
 	if err == nil { // On this goroutine's locked thread, every connection would cost two thread switches.
 		serve := r.serve
 		if r.Port != 0 {

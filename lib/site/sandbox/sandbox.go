@@ -40,6 +40,13 @@ type Command struct {
 	Filter func() error // if set, installs a seccomp filter on the thread that starts the program
 }
 
+// Hold adds a file to Held, and returns its descriptor in the program.
+func (c *Command) Hold(file *os.File) (fd int) {
+	const gateDescriptor = 4
+	c.Held = append(c.Held, file)
+	return gateDescriptor + len(c.Held)
+}
+
 // gate waits for a line on file descriptor 4, and then becomes the program.
 const gate = `read -r line <&4 || exit 0; umask 022; ulimit -c 0; exec "$@" 4<&-`
 

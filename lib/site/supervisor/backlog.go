@@ -134,7 +134,7 @@ func (s *Supervisor) relieve(svc *service, q *backlog, share int) {
 		q.nudges++
 		nudge(s.SiteSocket(svc.Name))
 	}
-	if q.stalled == maxStalled && svc.Own == nil { // awaitListening knows more.
+	if q.stalled == maxStalled && svc.Own == nil { // Its trial knows more.
 		s.note(unit.Failing, svc.site.Domain, "its "+svc.Program()+" accepts no requests")
 	}
 	if q.stalled >= maxStalled {

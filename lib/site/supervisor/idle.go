@@ -69,6 +69,7 @@ func (s *Supervisor) Reclaim(ctx context.Context) error {
 			}
 			s.stopIdle()
 			s.placeWorkers()
+			s.startDue()
 		})
 	}
 	return nil
@@ -139,7 +140,7 @@ func (s *Supervisor) stopIdle() {
 		if total <= s.Budget && s.Now().Sub(svc.run.used) < s.IdleStop {
 			return
 		}
-		if q := s.backlogOf(svc, tables); q.waiting+len(q.running) == 0 && svc.run.process != nil && !svc.keepsOldRelease() {
+		if q := s.backlogOf(svc, tables); q.waiting+len(q.running) == 0 && svc.run.process != nil && !svc.mustStay() {
 			if total > s.Budget {
 				s.countEviction()
 			}

@@ -33,6 +33,17 @@ type siteLog struct {
 
 	minute time.Time
 	spent  map[string]int // since then
+
+	pending map[string][]byte // by domain: the lines that CopyOutput has not taken yet
+}
+
+// takePending returns the lines for the customers, by domain, and forgets them.
+func (l *siteLog) takePending() map[string][]byte {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	pending := l.pending
+	l.pending = nil
+	return pending
 }
 
 // spend counts output against an allowance for the current minute. first is set for the first that does not fit.
@@ -51,6 +62,13 @@ func (l *siteLog) spend(now time.Time, account string, cost, allowance int) (fit
 func (l *siteLog) write(now time.Time, domain, source, text string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	stamp := now.Local().Format("2006/01/02 15:04:05")
+	if l.pending == nil {
+		l.pending = map[string][]byte{}
+	}
+	if len(l.pending[domain]) < maxPending {
+		l.pending[domain] = fmt.Appendf(l.pending[domain], "%s %s: %s\n", stamp, source, printable(text))
+	}
 	if info, err := os.Stat(l.path); err != nil {
 		_ = os.MkdirAll(filepath.Dir(l.path), 0o755)
 	} else if info.Size() > maxLog {
@@ -59,7 +77,7 @@ func (l *siteLog) write(now time.Time, domain, source, text string) {
 	if f, err := os.OpenFile(l.path, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o640); err == nil {
 		defer f.Close()
 		// A service must not write into the log of another site.
-		fmt.Fprintf(f, "%s %s: %s, server: %s\n", now.Local().Format("2006/01/02 15:04:05"), source, strings.ReplaceAll(printable(text), ", server: ", ", server "), domain)
+		fmt.Fprintf(f, "%s %s: %s, server: %s\n", stamp, source, strings.ReplaceAll(printable(text), ", server: ", ", server "), domain)
 	}
 }
 

@@ -45,8 +45,9 @@ func (s *Supervisor) raiseShield(svc *service, perSecond int) {
 	go panics.Catch(func() error { s.AskCache(context.Background(), request); return nil }) // The status reports a cache that is down.
 }
 
-// WatchReleases empties the page cache of each site whose document root has moved to another release, until ctx ends.
-// The site's services cannot be relied on to notice: while all its pages are cached, they are idle or stopped.
+// WatchReleases empties the page cache of each site whose document root has moved to another release, and starts the
+// idle web applications that were deployed, until ctx ends. The site's services cannot be relied on to notice: while all
+// its pages are cached, they are idle or stopped.
 func (s *Supervisor) WatchReleases(ctx context.Context) error {
 	var known map[string]string
 	for pause := time.Second; wait.Sleep(ctx, pause) == nil; {
@@ -60,6 +61,7 @@ func (s *Supervisor) WatchReleases(ctx context.Context) error {
 				releases[site.Key] = release
 			}
 		}
+		s.findDeploys()
 		known, pause = releases, min(wait.PollInterval(time.Second, took()), 10*time.Second)
 	}
 	return nil

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"iwx/lib/site/job"
-	"iwx/lib/site/sandbox"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
@@ -22,26 +21,17 @@ import (
 // This file has what a site's own programs need beyond PHP and Apache. A web application is a service behind a relay,
 // and a worker is a service without a socket.
 
-const listenLimit = 30 * time.Second // for a web application to open its port
-
 func (svc *service) isWorker() bool { return svc.Own != nil && !svc.Own.Web }
 
-func (svc *service) keepsOldRelease() bool {
-	return svc.run.keptFor != "" || svc.previous != nil && svc.previous.ended.IsZero()
-}
+func (svc *service) isApplication() bool { return svc.Own != nil && svc.Own.Web }
 
-// releaseFor is releaseOf, and for a program also covers its working directory.
-func releaseFor(site *unit.Site, svc *unit.Service) (string, error) {
-	release, err := releaseOf(site)
-	if err != nil || svc.Own == nil {
-		return release, err
-	}
-	dir, err := resolve(site, svc.Own.Directory, "its directory")
-	return release + "\n" + dir, err
+// mustStay reports whether a running service is a web application that is on trial, or that could not start again.
+func (svc *service) mustStay() bool {
+	return svc.isApplication() && (!svc.run.admitted || svc.run.keptFor != "")
 }
 
 // replace restarts a service or a worker. A web application can be slow to start, so its old run serves until the new
-// one listens. The caller holds the lock.
+// one has passed its trial, unless the two cannot run together or the old one's files are gone. The caller holds the lock.
 func (s *Supervisor) replace(svc *service) {
 	switch r := svc.run; {
 	case svc.isWorker():
@@ -50,7 +40,11 @@ func (s *Supervisor) replace(svc *service) {
 		svc.backoff.Reset()
 	case svc.Own == nil || r == nil || s.closed:
 		s.stop(svc)
-	case r.listens:
+	case svc.Own.StopFirst || r.displaced:
+		s.end(svc, svc.previous)
+		s.end(svc, r)
+		s.start(svc)
+	case r.admitted:
 		svc.previous, r.stopped = r, true
 		s.start(svc)
 	default:
@@ -59,40 +53,54 @@ func (s *Supervisor) replace(svc *service) {
 	}
 }
 
-// awaitListening ends the previous run of a web application once r listens. It ends r if that never happens.
-func (s *Supervisor) awaitListening(running context.Context, svc *service, r *run, port int) {
-	ctx, cancel := context.WithTimeout(running, listenLimit)
-	defer cancel()
-	err := wait.Soon(ctx, 100*time.Millisecond, func() (bool, error) { return sandbox.Accepts(ctx, port), nil })
-	s.locked("start a web application", func() {
+// awaitPredecessors blocks until the earlier runs of a service have exited, with all their processes. It reports whether
+// r is still wanted then.
+func (s *Supervisor) awaitPredecessors(svc *service, r *run) (wanted bool) {
+	_ = wait.Soon(context.Background(), 50*time.Millisecond, func() (done bool, _ error) { // They are killed after their grace.
+		s.locked("wait for the old release", func() {
+			wanted = !r.stopped
+			done = !wanted || s.alive[svc.Name] == 1
+			r.began = s.Now()
+		})
+		return done, nil
+	})
+	return wanted
+}
+
+// record changes what iwx-site program list learns about a program. The caller holds the lock.
+func (s *Supervisor) record(svc *service, change func(*unit.ProgramState)) {
+	if svc.Own == nil || s.sites[svc.site.Domain] == nil {
+		return
+	}
+	state := s.ProgramState(svc.site.Domain, svc.Name)
+	state.Domain, state.Name, state.Running = svc.site.Domain, svc.Own.Name, s.alive[svc.Name] > 0
+	change(&state)
+	if err := s.PutProgramState(svc.Name, state); err != nil {
+		s.Log.Warn("cannot record the state of a program", "site", svc.site.Domain, "error", err)
+	}
+}
+
+// recordExit counts a run as gone, and records how it has ended. The caller holds the lock.
+func (s *Supervisor) recordExit(svc *service, r *run, err error) {
+	s.countExit(svc.Name)
+	s.record(svc, func(state *unit.ProgramState) {
+		state.Ended = s.Now()
 		switch {
-		case svc.run != r || running.Err() != nil:
-		case err == nil:
-			r.listens = true
-			s.end(svc, svc.previous)
-			s.ClearNotice(unit.NotStarted, svc.site.Domain)
-			s.MarkRun(svc.Name, false)
+		case r.failure != nil:
+			state.Result = reason(r.failure)
+		case r.stopped:
+			state.Result = "stopped"
 		default:
-			s.failStart(svc, listenLimit, fmt.Errorf("it did not listen on $PORT within %s", human.Duration(listenLimit)))
+			state.Result = reason(err)
 		}
 	})
 }
 
-// failStart ends a run of a web application that has not come up. The previous one keeps serving if it still has the
-// site's directory and basis. Otherwise, requests are refused for the length of pause.
-func (s *Supervisor) failStart(svc *service, pause time.Duration, err error) {
-	old := svc.previous
-	if old == nil || old.process == nil || !old.ended.IsZero() || old.displaced || old.basis != readBases(s.Root).of(svc.site, &svc.Service) {
-		s.note(unit.NotStarted, svc.site.Domain, exitText(svc, "failed to start", err))
-		s.stop(svc)
-		svc.retryAt, s.running[svc] = s.Now().Add(pause), true
-		return
+func (s *Supervisor) countExit(name string) {
+	s.alive[name]--
+	if s.alive[name] == 0 {
+		delete(s.alive, name)
 	}
-	s.end(svc, svc.run)
-	svc.run, svc.previous, old.stopped = old, nil, false
-	old.keptFor = exitText(svc, "failed to start", err) + "; the previous release is still serving"
-	s.note(unit.NotStarted, svc.site.Domain, old.keptFor)
-	s.MarkRun(svc.Name, false)
 }
 
 // placeWorkers runs the sites' workers while this server has the lease for cron jobs, which only one server has at a
@@ -194,9 +202,13 @@ func endSession(leader int, group string, limit time.Duration) (inTime bool) {
 func (s *Supervisor) awaitLeftover(name string, pid int, grace time.Duration) {
 	svc, group := newWorker(), groupOf(pid)
 	svc.run, s.workers[name] = &run{}, svc
+	s.alive[name]++
 	go panics.Catch(func() error {
 		endSession(pid, group, grace)
-		s.locked("stop a program", func() { svc.run = nil })
+		s.locked("stop a program", func() {
+			svc.run = nil
+			s.countExit(name)
+		})
 		return os.Remove(s.runRecord(pid))
 	})
 }

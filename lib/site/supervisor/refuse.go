@@ -2,6 +2,7 @@ package supervisor
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -21,10 +22,10 @@ const maxRefused = 500
 // refuser answers requests with the status 503. It never parses them: the client may be the site's own process.
 type refuser struct{ open atomic.Int32 }
 
-// refusal returns the answer in HTTP, or in FastCGI.
-func refusal(fastCGI bool) []byte {
-	const rest = "503 Service Unavailable\r\nRetry-After: 10\r\nContent-Type: text/plain\r\nContent-Length: 43\r\n"
-	const body = "\r\nThis site is busy. Please try again later.\n"
+// refusal returns the answer with a text, in HTTP or in FastCGI.
+func refusal(text string, fastCGI bool) []byte {
+	body := "\r\n" + text
+	rest := fmt.Sprintf("503 Service Unavailable\r\nRetry-After: 10\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n", len(text))
 	if !fastCGI {
 		return []byte("HTTP/1.1 " + rest + "Connection: close\r\n" + body)
 	}
@@ -33,7 +34,11 @@ func refusal(fastCGI bool) []byte {
 
 // refuse answers up to most waiting requests of a service, the oldest first, and returns their number.
 func (r *refuser) refuse(svc *service, most int) int {
-	answer := refusal(svc.PHP != "")
+	text := "This site is busy. Please try again later.\n"
+	if svc.Own != nil && svc.run == nil {
+		text = "This site's application has failed to start. Please try again later.\n"
+	}
+	answer := refusal(text, svc.PHP != "")
 	return takeWaiting(svc.socket, most, func(request *os.File) {
 		_ = unix.Sendto(int(request.Fd()), answer, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, nil) // the client may be gone
 		if r.open.Load() < maxRefused {

@@ -48,10 +48,14 @@ type run struct {
 	release  string        // see releaseFor
 	ended    time.Time     // when it was told to stop; zero until then
 	grace    time.Duration // its time to stop, if it is one of the site's own programs
-	listens  bool          // it is a web application that has opened its port
+
+	// These are only set for a web application, see trial.
+	admitted bool  // its trial is over, and it takes visitors
+	port     int   // where it listens, once it is admitted
+	failure  error // why it was ended instead
 
 	keptFor   string // the notice that its successor has failed to start; see failStart
-	displaced bool   // the site's directory has been replaced since it started
+	displaced bool   // the site's files have been exchanged since it started
 
 	// Only WatchRequests uses these.
 	busy   bool      // a worker had a request at the last check
@@ -75,6 +79,7 @@ func (s *Supervisor) wake(svc *service, broken bool) {
 		}
 		return
 	}
+	delete(s.due, svc)
 	s.running[svc] = true
 	s.start(svc)
 }
@@ -97,9 +102,14 @@ func (s *Supervisor) start(svc *service) {
 		return
 	}
 	definition, site, hidden := svc.Service, svc.site, s.parents()
+	s.alive[svc.Name]++
+	s.record(svc, func(*unit.ProgramState) {})
 	go func() {
 		err := panics.Catch(func() error { return s.execute(svc, r, site, &definition, socket, hidden) })
-		s.locked("handle an exit", func() { s.exited(svc, r, err) })
+		s.locked("handle an exit", func() {
+			s.recordExit(svc, r, err)
+			s.exited(svc, r, err)
+		})
 	}()
 }
 
@@ -128,7 +138,9 @@ func (s *Supervisor) stop(svc *service) {
 	s.end(svc, svc.previous)
 	svc.run, svc.retryAt, svc.queue = nil, time.Time{}, nil
 	delete(s.running, svc)
-	_ = os.Remove(s.RunMark(svc.Name))
+	if !s.due[svc] {
+		_ = os.Remove(s.RunMark(svc.Name))
+	}
 	if err := s.arm(svc, unix.EPOLL_CTL_MOD); err != nil {
 		s.Log.Error("cannot watch a socket", "site", svc.site.Domain, "error", err)
 	}
@@ -160,13 +172,13 @@ func (s *Supervisor) exited(svc *service, r *run, err error) {
 	if r.stopped {
 		return
 	}
-	if svc.Own != nil && !r.listens {
+	if svc.Own != nil && !r.admitted {
 		s.failStart(svc, retryAfter, err)
 		return
 	}
 	s.stop(svc)
 	what := "exited"
-	if s.Now().Sub(r.began) < settledAfter && !r.listens {
+	if s.Now().Sub(r.began) < settledAfter && !r.admitted {
 		what, svc.retryAt, s.running[svc] = "failed to start", s.Now().Add(retryAfter), true
 	}
 	for other := range s.running { // The self-test's program starts again, to find out whether the server is at fault.
@@ -192,12 +204,20 @@ func (s *Supervisor) noteExit(svc *service, what string, err error) {
 }
 
 func exitText(svc *service, what string, err error) string {
-	return fmt.Sprintf("its %s %s: %s", svc.Program(), what, fault.Shorten(fault.Message(cmp.Or(err, errors.New("exit status 0"))), 200))
+	return fmt.Sprintf("its %s %s: %s", svc.Program(), what, reason(err))
+}
+
+// reason describes the end of a run in a line. err is nil if it has exited without an error.
+func reason(err error) string {
+	return fault.Shorten(fault.Message(cmp.Or(err, errors.New("exit status 0"))), 200)
 }
 
 // execute runs a service until it exits, and closes socket. It does not hold the lock, since the storage may hang.
 func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Service, socket *os.File, hidden []string) error {
 	defer socket.Close()
+	if svc.Own != nil && svc.Own.Web && svc.Own.StopFirst && !s.awaitPredecessors(of, r) {
+		return nil
+	}
 	output, lastLine, err := s.pipe(site, svc)
 	if err != nil {
 		return err
@@ -225,6 +245,15 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 	} else if c, err = s.command(site, svc, cache, hidden); err != nil {
 		return err
 	}
+	var t *trial
+	if port != nil {
+		t = &trial{svc: of, run: r, domain: site.Domain, port: port.Number, lastLine: lastLine}
+		done, err := s.holdVisitors(t, c)
+		if err != nil {
+			return err
+		}
+		defer done()
+	}
 	_ = s.writeCLI(site, svc) // PHP may have been upgraded; load reports errors
 	c.Socket, c.Output = socket, output
 	dir, err := os.Stat(site.Dir) // first, because it may mount the share
@@ -232,6 +261,7 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 		return err
 	}
 	release, err := releaseFor(site, svc)
+	s.locked("start a service", func() { of.release = release })
 	if err != nil {
 		return err
 	}
@@ -264,8 +294,8 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 		})
 		return nil
 	})
-	if port != nil {
-		go panics.Catch(func() error { s.awaitListening(running, of, r, port.Number); return nil })
+	if t != nil {
+		go panics.Catch(func() error { s.try(running, t); return nil })
 	}
 	err = cmd.Wait()
 	done()

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/site"
+	"iwx/lib/site/unit"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/wait"
@@ -168,12 +169,15 @@ func (s *Supervisor) Control(ctx context.Context, ready func()) error {
 			}
 			err = nil
 			for _, domain := range domains {
-				err = errors.Join(err, s.load(domain, nil))
+				renewed, failed := s.load(domain, nil)
+				err = errors.Join(err, failed)
+				for _, svc := range renewed {
+					s.schedule(svc)
+				}
 			}
 			s.placeWorkers()
-			if len(domains) == 1 && s.sites[domains[0]] != nil { // After a restart, NFS must show the new static files too.
-				site := s.sites[domains[0]]
-				go panics.Catch(func() error { _, err := releaseOf(site); return err })
+			if len(domains) == 1 && s.sites[domains[0]] != nil {
+				s.attend(s.sites[domains[0]])
 			}
 			replaced = slices.DeleteFunc(replaced, func(r *run) bool { return r == nil || !r.stopped })
 		})
@@ -186,10 +190,24 @@ func (s *Supervisor) Control(ctx context.Context, ready func()) error {
 	})
 }
 
+// attend does what only a request about a single site can afford. Somebody may be waiting for its web application, so that
+// starts at once, even if it is unchanged. The caller holds the lock.
+func (s *Supervisor) attend(site *unit.Site) {
+	for _, want := range site.Services {
+		if svc := s.services[want.Name]; svc != nil && svc.isApplication() {
+			s.wake(svc, false)
+		}
+	}
+	go panics.Catch(func() error { // After a restart, NFS must show the new static files too.
+		_, err := releaseOf(site)
+		return err
+	})
+}
+
 // awaitExits waits briefly until stopped runs have exited. Until their idle workers have handled the signal, these
 // can take new requests with the old settings. A run that takes longer is only finishing its requests.
 func (s *Supervisor) awaitExits(ctx context.Context, runs []*run) {
-	ctx, cancel := context.WithTimeout(ctx, slowestStart) // A web application serves until its successor listens.
+	ctx, cancel := context.WithTimeout(ctx, slowestStart) // A web application serves until its successor has passed its trial.
 	defer cancel()
 	_ = wait.Soon(ctx, 50*time.Millisecond, func() (done bool, _ error) {
 		s.locked("wait for exits", func() {

@@ -51,6 +51,8 @@ type Supervisor struct {
 	workers  map[string]*service // likewise; see placeWorkers
 	sockets  map[int32]*service  // by file descriptor
 	running  map[*service]bool
+	due      map[*service]bool    // see schedule
+	alive    map[string]int       // by name: the runs that have not exited yet, including those that were told to stop
 	refusals map[string]*refusals // by domain
 	pressure pressure
 	closed   bool
@@ -67,7 +69,8 @@ type service struct {
 	queue   *backlog     // nil unless requests wait
 	raised  time.Time    // when it last asked for its site's shield
 
-	previous *run         // of a web application; it serves until run listens
+	previous *run         // of a web application; it serves until run has passed its trial
+	release  string       // at its last start, see releaseFor; "" if unknown
 	backoff  wait.Backoff // of a worker
 }
 
@@ -76,6 +79,7 @@ type service struct {
 func (s *Supervisor) Open() (err error) {
 	s.sites, s.services, s.sockets = map[string]*unit.Site{}, map[string]*service{}, map[int32]*service{}
 	s.running, s.refusals, s.workers = map[*service]bool{}, map[string]*refusals{}, map[string]*service{}
+	s.due, s.alive = map[*service]bool{}, map[string]int{}
 	s.siteLog.path, s.caches.dir = s.SiteLog, s.SiteCache
 	s.slices.init(s.Units)
 	s.pressure.full = map[string]time.Time{}
@@ -93,23 +97,31 @@ func (s *Supervisor) Open() (err error) {
 	}
 	inherited := inheritedSockets(s.SiteRun)
 	for _, domain := range append(s.Domains(), unit.SelfTest) {
-		if err := s.load(domain, inherited); err != nil {
+		if _, err := s.load(domain, inherited); err != nil {
 			s.Log.Error("cannot load a site", "site", domain, "error", err)
 		}
 	}
 	for _, socket := range inherited {
 		socket.Close()
 	}
+	for _, site := range s.sites { // The earlier daemon has not seen its programs exit.
+		for _, want := range slices.Concat(site.Services, site.Workers) {
+			if want.Own != nil && s.ProgramState(site.Domain, want.Name).Running {
+				s.record(&service{Service: want, site: site}, func(*unit.ProgramState) {})
+			}
+		}
+	}
 	s.releaseSockets()
 	s.locked("stop leftovers", s.stopLeftovers)
 	return nil
 }
 
-// load makes the services of a site match its stored unit. The caller holds the lock.
-func (s *Supervisor) load(domain string, inherited map[string]*os.File) error {
+// load makes the services of a site match its stored unit, and returns those that are new or changed. The caller holds
+// the lock.
+func (s *Supervisor) load(domain string, inherited map[string]*os.File) (renewed []*service, err error) {
 	site, err := s.Read(domain)
 	if err != nil {
-		return err
+		return renewed, err
 	}
 	old := s.sites[domain]
 	if old != nil && !reflect.DeepEqual(old, site) {
@@ -119,6 +131,8 @@ func (s *Supervisor) load(domain string, inherited map[string]*os.File) error {
 	var wanted []unit.Service
 	if delete(s.sites, domain); site != nil {
 		s.sites[domain], wanted = site, site.Services
+	} else if old != nil {
+		_ = s.ForgetPrograms(domain) // /run is cleared at boot anyway.
 	}
 	if old != nil {
 		for _, former := range old.Services {
@@ -135,23 +149,30 @@ func (s *Supervisor) load(domain string, inherited map[string]*os.File) error {
 		if svc == nil {
 			svc = &service{Service: want, site: site}
 			if err := s.listen(svc, inherited); err != nil {
-				return err
+				return renewed, err
 			}
 			s.services[want.Name] = svc
+			renewed = append(renewed, svc)
 			continue
+		}
+		if svc.run != nil && svc.site.Exchanges != site.Exchanges {
+			svc.run.displaced = true
 		}
 		changed := svc.update(site, want)
 		if info, err := os.Lstat(s.SiteSocket(want.Name)); err != nil || !ownedBy(info, want.Client) {
 			changed = true
 			if err := s.listen(svc, nil); err != nil {
-				return err
+				return renewed, err
 			}
+		}
+		if changed {
+			renewed = append(renewed, svc)
 		}
 		if changed || svc.run == nil {
 			s.replace(svc)
 		}
 	}
-	return nil
+	return renewed, nil
 }
 
 // update gives a service a new definition, and reports whether that requires a restart.
@@ -163,6 +184,7 @@ func (svc *service) update(site *unit.Site, want unit.Service) bool {
 
 // remove stops a service for good.
 func (s *Supervisor) remove(svc *service) {
+	delete(s.due, svc)
 	s.stop(svc)
 	s.closeSocket(svc)
 	delete(s.services, svc.Name)

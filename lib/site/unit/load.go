@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"iwx/lib/site"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/wait"
 )
 
@@ -22,15 +23,28 @@ func (u Units) MarkRun(service string, starting bool) {
 // StartService is the service of a server's channel that calls AwaitStart.
 const StartService = "site-start"
 
-// AwaitStart waits while a site's web application is starting on this server, and returns why it has failed, or "".
+// AwaitStart waits for the trial of a site's web application on this server, and returns why it has failed, or "". If the
+// application is not running, an earlier trial says nothing about its present files, so it starts once more.
 func (u Units) AwaitStart(ctx context.Context, domain string) string {
 	if _, err := site.ParseDomain(domain); err != nil {
 		return err.Error()
+	}
+	if u.DaemonRuns() && !u.runsApplication(domain) {
+		if err := u.load(ctx, []string{domain}); err != nil {
+			return err.Error()
+		}
 	}
 	if wait.Soon(ctx, 100*time.Millisecond, func() (bool, error) { return !u.marked(domain, 1), nil }) != nil {
 		return "its web application is still starting"
 	}
 	return u.Noted(NotStarted, domain, NoticeLasts)
+}
+
+func (u Units) runsApplication(domain string) bool {
+	site, _ := u.Read(domain) // The daemon reports an unreadable unit.
+	return site != nil && slices.ContainsFunc(site.Services, func(svc Service) bool {
+		return svc.Own != nil && atomicfile.Exists(u.RunMark(svc.Name))
+	})
 }
 
 // RunningService is the service of a server's channel that takes a domain, and answers with the server's name if it Runs

@@ -47,6 +47,8 @@ type Site struct {
 
 	Revision int `json:"revision,omitempty"` // of its Apache's configuration
 
+	Exchanges int `json:"exchanges,omitempty"` // site.Site.Exchanges, if it has a web application
+
 	// These are only set for a site that uses Varnish; see site.Settings.
 	Names      []string `json:"names,omitempty"`
 	LoginLimit int      `json:"login_limit,omitempty"`
@@ -148,6 +150,9 @@ func (u Units) For(spec *site.Spec) (*Site, error) {
 	}
 	s := &Site{Domain: spec.Domain, Key: spec.Key(), User: spec.User, UID: spec.UID, Dir: filepath.Join("/", u.Root, spec.Dir), Limits: spec.InForce.OfProcesses()}
 	s.Docroot, s.MaxBody, s.MaxWait = spec.RelativeRoot(), spec.MaxBodyBytes(), spec.MaxWait()
+	if spec.HasWebApplication() {
+		s.Exchanges = spec.Exchanges
+	}
 	if spec.UsesVarnish() {
 		s.Cache, s.Purges, s.Names, s.CacheRules = spec.Cache, spec.Purges, spec.Names(), spec.CacheRules
 		s.LoginLimit, s.Shield = max(0, spec.LoginLimit), spec.Shield

@@ -48,6 +48,7 @@ type grammar struct {
 	Drain  time.Duration `hidden:"" help:"Time for the web application's last requests (internal)."`
 
 	Variables string `hidden:"" help:"Print the shell commands that set the variables in this file (internal)."`
+	Admission int    `hidden:"" help:"File descriptor that admits visitors to the web application (internal)."`
 
 	Localhost bool `hidden:"" help:"Forward the sites' database connections (internal)."`
 	Cache     bool `hidden:"" help:"Run the page cache (internal)."`
@@ -118,6 +119,7 @@ func (g *grammar) Run(c *cli.Context) error {
 		daemon.Member{Name: "caches", Run: s.PruneCaches},
 		daemon.Member{Name: "page cache", Run: s.WatchPageCache},
 		daemon.Member{Name: "releases", Run: s.WatchReleases},
+		daemon.Member{Name: "output", Run: s.CopyOutput},
 		daemon.Member{Name: "slices", Run: s.WatchSlices},
 		daemon.Member{Name: "jobs", Run: s.AdoptJobs})
 }
@@ -176,6 +178,10 @@ func (g *grammar) relay(c *cli.Context) error {
 		}
 	}
 	relay := &sandbox.Relay{Listener: listener, Argv: g.Server, Output: os.NewFile(2, "output"), Most: site.ApacheThreads, TLS: g.TLS, Port: g.Port, Drain: g.Drain}
+	if g.Admission != 0 {
+		syscall.CloseOnExec(g.Admission)
+		relay.Admission = os.NewFile(uintptr(g.Admission), "admission")
+	}
 	err = relay.Run(c)
 	if exit, is := errors.AsType[*exec.ExitError](err); is && g.Port != 0 && exit.Exited() {
 		return cli.Exit(fault.Code(exit.ExitCode()))

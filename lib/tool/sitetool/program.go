@@ -6,6 +6,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/ops/sites/sitecheck"
@@ -41,6 +42,21 @@ func (a *programArgs) edit(c *cli.Context, server *local.Server, done string, ch
 	})
 }
 
+// awaitTrial waits until the servers have tried the program, if the flags ask to wait and it is a web application.
+func (a *programArgs) awaitTrial(c *cli.Context, server *local.Server) error {
+	if !a.Wanted() {
+		return nil
+	}
+	row, err := sites.Find(c, server, a.Domain)
+	if err != nil {
+		return err
+	}
+	if application := row.WebApplication(); application == nil || application.Name != a.Name {
+		return nil
+	}
+	return cascade.AwaitApplication(c, server, &row.Site, a.Timeout)
+}
+
 // index returns the place of the named program in the site's list.
 func (a *programArgs) index(s *site.Site) (int, error) {
 	i := slices.IndexFunc(s.Programs, func(p site.Program) bool { return p.Name == a.Name })
@@ -70,7 +86,11 @@ type programStartVerb struct{ programArgs }
 
 // Run starts the program. Repeating it is no error.
 func (v *programStartVerb) Run(c *cli.Context, server *local.Server) error {
-	return v.edit(c, server, "enabled", func(s *site.Site) error { return v.setStopped(s, false) })
+	err := v.edit(c, server, "enabled", func(s *site.Site) error { return v.setStopped(s, false) })
+	if err != nil {
+		return err
+	}
+	return v.awaitTrial(c, server)
 }
 
 type programDeleteVerb struct {

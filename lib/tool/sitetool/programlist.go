@@ -2,15 +2,19 @@ package sitetool
 
 import (
 	"cmp"
+	"slices"
+	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/site/job"
+	"iwx/lib/state"
 )
 
 type programListVerb struct {
@@ -18,34 +22,43 @@ type programListVerb struct {
 	Domain string `arg:"" optional:"" complete:"site" help:"The site's domain name."`
 }
 
-// Run lists the programs as they are configured. iwx-site check reports those that fail.
+// Run lists the programs as they are configured, and with what the servers know about their runs.
 func (v *programListVerb) Run(c *cli.Context, server *local.Server) error {
 	rows, err := server.Store.Sites(c)
 	if err != nil {
 		return err
 	}
+	domain := ""
 	if v.Domain != "" {
 		one, err := sites.Find(c, server, v.Domain)
 		if err != nil {
 			return err
 		}
-		rows = append(rows[:0], *one)
+		rows, domain = append(rows[:0], *one), one.Domain
 	}
 	members, err := server.Store.Members(c)
 	if err != nil {
 		return err
 	}
 	holder := jobServerName(server, members)
+	var runs map[[2]string]programRuns
+	if slices.ContainsFunc(rows, func(row state.SiteRow) bool { return len(row.Programs) > 0 }) {
+		runs, err = askRuns(c, server, domain)
+		if err != nil {
+			return err
+		}
+	}
 	type line struct {
 		site.Program
 		domain, kind, state, server string
 		copies                      any
+		runs                        programRuns
 	}
 	var lines []line
 	for _, s := range rows {
 		for _, p := range s.Programs {
 			p.Directory = cmp.Or(p.Directory, s.RelativeRoot())
-			l := line{p, s.Domain, "worker", "enabled", holder, max(1, p.Copies)}
+			l := line{p, s.Domain, "worker", "enabled", holder, max(1, p.Copies), runs[[2]string{s.Domain, p.Name}]}
 			if p.Web {
 				l.kind, l.server, l.copies = "web", "all", nil
 			}
@@ -67,7 +80,41 @@ func (v *programListVerb) Run(c *cli.Context, server *local.Server) error {
 		{Name: "command", Value: func(l line) any { return queue.Join(l.Command) }, Truncate: true},
 		{Name: "directory", Value: func(l line) any { return l.Directory }, Detail: true},
 		{Name: "stop_timeout", Value: func(l line) any { return l.Grace() }, Detail: true},
+		{Name: "stop_first", Value: func(l line) any { return l.StopFirst }, Detail: true},
+		{Name: "env_file", Value: func(l line) any { return l.EnvFile }, Detail: true},
+		{Name: "static", Value: func(l line) any { return l.Static }, Detail: true},
+		{Name: "running", Value: func(l line) any { return l.runs.running }},
+		{Name: "result", Value: func(l line) any { return l.runs.result }, Truncate: true},
+		{Name: "ended", Value: func(l line) any { return cli.Date(l.runs.ended) }, Detail: true},
 	}}.Write(c, v.Output, lines)
+}
+
+// programRuns sums up the runs of a program on all servers.
+type programRuns struct {
+	running int    // copies of a worker, or servers with the web application
+	result  string // of the run that has ended last
+	ended   time.Time
+}
+
+// askRuns returns the runs of a site's programs, or with "" of all, by domain and name.
+func askRuns(c *cli.Context, server *local.Server, domain string) (map[[2]string]programRuns, error) {
+	states, missing, err := cascade.ProgramStates(c, server, domain)
+	if missing != nil {
+		c.Warnf("the columns running and result leave out these servers: %v", missing)
+	}
+	runs := map[[2]string]programRuns{}
+	for _, one := range states {
+		key := [2]string{one.Domain, one.Name}
+		sum := runs[key]
+		if one.Running {
+			sum.running++
+		}
+		if one.Ended.After(sum.ended) {
+			sum.result, sum.ended = one.Result, one.Ended
+		}
+		runs[key] = sum
+	}
+	return runs, err
 }
 
 // jobServerName returns the server that runs cron jobs and workers, or "" if none does.

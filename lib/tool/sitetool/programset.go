@@ -23,6 +23,7 @@ type programSetVerb struct {
 	Static         []string       `placeholder:"[PATH=]DIR" sep:"none" help:"Directory that the web server serves itself at the URL path PATH, or none (repeatable)."`
 	Copies         *int           `placeholder:"N" help:"Number of copies of a worker in the whole cluster (default: 1)."`
 	StopTimeout    *time.Duration `placeholder:"TIME" help:"Time to finish its work before it is killed (default: 1m)."`
+	StopFirst      *bool          `negatable:"" help:"Stop the old release of a web application before starting the new one."`
 	IgnoreHtaccess bool           `help:"Proceed even if passwords or access rules in .htaccess stop applying."`
 	Command        cli.Argv       `arg:"" optional:"" passthrough:"partial" complete:"command" help:"The command and its arguments, after -- (default: the current one)."`
 }
@@ -39,7 +40,7 @@ func (v *programSetVerb) Run(c *cli.Context, server *local.Server) error {
 		return fault.Hint(fault.New(fault.Usage, "%.100q is not the name of a program; the command does not go through a shell", v.Command[0]),
 			"pass each argument separately, and set variables with --env-file or env: -- env NODE_ENV=production npm start")
 	}
-	return v.edit(c, server, "set", func(s *site.Site) error {
+	err := v.edit(c, server, "set", func(s *site.Site) error {
 		before := *s
 		before.Programs = slices.Clone(s.Programs)
 		if err := v.put(c, s); err != nil {
@@ -56,6 +57,10 @@ func (v *programSetVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		return v.checkRules(c, server, &before, s)
 	})
+	if err != nil {
+		return err
+	}
+	return v.awaitTrial(c, server)
 }
 
 // put adds the program to a site, or changes it there.
@@ -115,6 +120,9 @@ func (v *programSetVerb) applyFlags(s *site.Site, p *site.Program) {
 	}
 	if v.StopTimeout != nil {
 		p.StopTimeout = int(*v.StopTimeout / time.Second)
+	}
+	if v.StopFirst != nil {
+		p.StopFirst = *v.StopFirst && p.Web
 	}
 	if v.EnvFile == "none" {
 		p.EnvFile = ""

@@ -1,17 +1,12 @@
 package sitetool
 
 import (
-	"sync/atomic"
-	"time"
-
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
-	"iwx/lib/nodestatus/logs"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/site"
-	"iwx/lib/site/unit"
 	"iwx/lib/sys/fault"
 )
 
@@ -43,17 +38,7 @@ func (v *restartVerb) Run(c *cli.Context, server *local.Server) error {
 	if err := cascade.ApplyNow(c, editor, ch, "restarting site "+spec.Domain, v.Flags); err != nil {
 		return err
 	}
-	var failed atomic.Bool // A server that does not answer only gets a warning.
-	_, reasons, err := logs.AskAll(c, server, unit.StartService, spec.Domain, time.Minute, func(why string) string {
-		failed.CompareAndSwap(false, why != "")
-		return why
-	})
-	if failed.Load() {
-		return fault.Hint(fault.New(fault.Failed, "cannot restart site %s: %v", spec.Domain, reasons), "iwx-site log %s", spec.Domain)
-	} else if reasons != nil {
-		c.Warnf("cannot tell whether the web application has started: %v", reasons)
-	}
-	return err
+	return cascade.AwaitApplication(c, server, &spec.Site, v.Timeout)
 }
 
 // checkActive fails if a site may not run programs.

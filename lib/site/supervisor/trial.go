@@ -1,0 +1,255 @@
+package supervisor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"time"
+
+	"iwx/lib/site/sandbox"
+	"iwx/lib/site/unit"
+	"iwx/lib/sys/human"
+	"iwx/lib/sys/wait"
+)
+
+// Each run of a web application begins with a trial, in which it has to answer a request for the site's front page. While
+// a working release is serving, the new one gets no visitors until it has passed. A release that fails but keeps running
+// serves only if there is no other, since its other pages may well work.
+
+const (
+	trialLimit   = 30 * time.Second // for a web application to open its port and answer
+	errorLimit   = 2 * time.Second  // from its first error until it has failed, unless it says that it is not ready yet
+	askLimit     = 5 * time.Second  // for an answer of a release that is serving
+	trialsAtOnce = 4                // of idle web applications, when many have changed together
+)
+
+// errorPage ends the kind of the notice about a web application that fails as its previous release did.
+const errorPage = ".status"
+
+// A trial is the test of one run.
+type trial struct {
+	svc       *service
+	run       *run
+	domain    string
+	port      int
+	admission *os.File      // a byte lets the relay take visitors; nil if it does so at once
+	lastLine  func() string // of the run's output
+}
+
+// passes reports whether a release that answers with a status may replace one that answers with working, or with 0 none.
+func passes(status, working int) bool {
+	return status < http.StatusInternalServerError || status == working
+}
+
+// holdVisitors has the relay of a command wait for admission if the previous release is still serving. The caller calls
+// done once the run has exited.
+func (s *Supervisor) holdVisitors(t *trial, c *sandbox.Command) (done func(), err error) {
+	var serving bool
+	s.locked("start a web application", func() { serving = t.svc.previous.serves() })
+	if !serving {
+		return func() {}, nil
+	}
+	reader, writer, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	t.admission = writer
+	c.Argv = append(c.Argv, fmt.Sprint("--admission=", c.Hold(reader)))
+	return func() {
+		reader.Close()
+		writer.Close()
+	}, nil
+}
+
+// serves reports whether a run has a process that has not been told to stop. r may be nil.
+func (r *run) serves() bool { return r != nil && r.process != nil && r.ended.IsZero() }
+
+// try conducts a trial, and then keeps the notice about a failing release up to date. running ends with the run.
+func (s *Supervisor) try(running context.Context, t *trial) {
+	status, listens, failure := s.examine(running, t)
+	healthy := failure == nil && passes(status, 0)
+	var serves bool
+	s.locked("start a web application", func() {
+		svc := t.svc
+		switch {
+		case svc.run != t.run || running.Err() != nil:
+		case !listens:
+			s.failStart(svc, trialLimit, failure)
+		case failure != nil && s.canKeepPrevious(svc):
+			s.failStart(svc, retryAfter, failure)
+		default:
+			serves = true
+			s.admit(t, status, failure)
+		}
+	})
+	if serves && !healthy {
+		s.watchErrors(running, t, failure != nil)
+	}
+}
+
+// examine requests the front page until the run has passed or failed. status is 0 if it has never answered.
+func (s *Supervisor) examine(running context.Context, t *trial) (status int, listens bool, failure error) {
+	ctx, cancel := context.WithTimeout(running, trialLimit)
+	defer cancel()
+	err := wait.Soon(ctx, 100*time.Millisecond, func() (bool, error) { return sandbox.Accepts(ctx, t.port), nil })
+	if err != nil {
+		return 0, false, fmt.Errorf("it did not listen on $PORT within %s", human.Duration(trialLimit))
+	}
+	var failing func() time.Duration
+	var working int
+	for {
+		answer, err := sandbox.FrontPage(ctx, t.port, t.domain)
+		if err == nil {
+			status = answer
+			if failing == nil && !passes(status, 0) {
+				working = s.workingStatus(ctx, t)
+				failing = wait.Stopwatch()
+			}
+			if passes(status, working) {
+				return status, true, nil
+			}
+			if status != http.StatusServiceUnavailable && failing() >= errorLimit {
+				return status, true, t.fault(status)
+			}
+		}
+		if wait.Sleep(ctx, 500*time.Millisecond) != nil {
+			return status, true, t.fault(status)
+		}
+	}
+}
+
+// workingStatus returns the status of the working release's front page, or 0 if there has been none. It asks again if that
+// release is running: when the database is down, both fail alike.
+func (s *Supervisor) workingStatus(ctx context.Context, t *trial) int {
+	var port, remembered int
+	s.locked("find the working release", func() {
+		remembered = s.ProgramState(t.domain, t.svc.Name).Status
+		if t.svc.previous.serves() {
+			port = t.svc.previous.port
+		}
+	})
+	if port == 0 {
+		return remembered
+	}
+	ctx, cancel := context.WithTimeout(ctx, askLimit)
+	defer cancel()
+	status, err := sandbox.FrontPage(ctx, port, t.domain)
+	if err != nil {
+		return remembered
+	}
+	return status
+}
+
+// fault describes a bad answer, or with 0 the lack of one.
+func (t *trial) fault(status int) error {
+	text := fmt.Sprintf("it answers GET / with status %d", status)
+	if status == 0 {
+		text = "it listens, but does not answer GET /"
+	}
+	if line := t.lastLine(); line != "" {
+		text += "; its last message is: " + line
+	}
+	return errors.New(text)
+}
+
+// admit makes a run the one that serves the visitors. failure is nil if it has passed. The caller holds the lock.
+func (s *Supervisor) admit(t *trial, status int, failure error) {
+	svc := t.svc
+	t.run.admitted, t.run.port = true, t.port
+	if t.admission != nil {
+		_, _ = t.admission.Write([]byte{1}) // If the relay has exited, that is reported next.
+	}
+	s.end(svc, svc.previous)
+	s.record(svc, func(state *unit.ProgramState) { state.Status = status })
+	s.ClearNotice(unit.OfProgram+svc.Own.Name+errorPage, t.domain)
+	if failure == nil {
+		s.ClearNotice(unit.NotStarted, t.domain)
+	} else {
+		s.note(unit.NotStarted, t.domain, exitText(svc, "is failing", failure))
+	}
+	s.MarkRun(svc.Name, false)
+}
+
+// watchErrors reports a release that serves although its front page fails, until that works or the run has ended.
+func (s *Supervisor) watchErrors(running context.Context, t *trial, failedTrial bool) {
+	for pause, done := time.Second, false; !done; pause = min(2*pause, time.Minute) {
+		ctx, cancel := context.WithTimeout(running, trialLimit)
+		status, err := sandbox.FrontPage(ctx, t.port, t.domain)
+		cancel()
+		recovered, failure := err == nil && passes(status, 0), t.fault(status)
+		s.locked("watch a web application", func() {
+			kind := unit.OfProgram + t.svc.Own.Name + errorPage
+			if failedTrial && t.run.keptFor == "" {
+				kind = unit.NotStarted
+			}
+			switch {
+			case !t.run.serves() || running.Err() != nil:
+				done = true
+			case t.svc.run != t.run: // Its successor is on trial.
+			case recovered:
+				done = true
+				s.ClearNotice(kind, t.domain)
+				s.record(t.svc, func(state *unit.ProgramState) { state.Status = status })
+			default: // The next round retries.
+				_ = s.Note(unit.Notice{Kind: kind, Domain: t.domain, Text: exitText(t.svc, "is failing", failure)})
+			}
+		})
+		done = done || wait.Sleep(running, pause) != nil
+	}
+}
+
+// canKeepPrevious reports whether the previous run of a web application can go on serving. The caller holds the lock.
+func (s *Supervisor) canKeepPrevious(svc *service) bool {
+	old := svc.previous
+	return old.serves() && old.basis == readBases(s.Root).of(svc.site, &svc.Service)
+}
+
+// failStart ends a run of a web application that has not come up. The previous one keeps serving if it can. Otherwise,
+// requests are refused for the length of pause.
+func (s *Supervisor) failStart(svc *service, pause time.Duration, err error) {
+	svc.run.failure = err
+	if !s.canKeepPrevious(svc) {
+		s.note(unit.NotStarted, svc.site.Domain, exitText(svc, "failed to start", err))
+		s.stop(svc)
+		svc.retryAt, s.running[svc] = s.Now().Add(pause), true
+		return
+	}
+	old := svc.previous
+	s.end(svc, svc.run)
+	svc.run, svc.previous, old.stopped = old, nil, false
+	old.keptFor = exitText(svc, "failed to start", err) + "; the previous release is still serving"
+	s.note(unit.NotStarted, svc.site.Domain, old.keptFor)
+	s.MarkRun(svc.Name, false)
+}
+
+// schedule has a web application that is not running start without waiting for a visitor. The caller holds the lock.
+func (s *Supervisor) schedule(svc *service) {
+	if !svc.isApplication() || svc.run != nil {
+		return
+	}
+	s.stop(svc) // This ends the pause after a failure.
+	s.due[svc] = true
+	s.MarkRun(svc.Name, true)
+}
+
+// startDue starts scheduled web applications, a few at a time. The caller holds the lock.
+func (s *Supervisor) startDue() {
+	if len(s.due) == 0 {
+		return
+	}
+	room := trialsAtOnce
+	for svc := range s.running {
+		if svc.isApplication() && svc.run.serves() && !svc.run.admitted {
+			room--
+		}
+	}
+	for svc := range s.due {
+		if room <= 0 {
+			return
+		}
+		room--
+		s.wake(svc, false)
+	}
+}
