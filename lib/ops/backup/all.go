@@ -131,6 +131,7 @@ func (r *Recovery) restoreBatch(batch []*site.Site) (failed fault.List) {
 					failed.Add(fault.Errorf("site %s: %w", siteAt[c.Path].Domain, err))
 					continue
 				}
+				r.exchanged[siteAt[c.Path].UID] = true
 				r.Notef("restored %s: %s", r.onDisk(c.Path), describe(c))
 			}
 			return nil

@@ -49,12 +49,16 @@ type Recovery struct {
 	returning  []string             // the deleted databases that a rollback re-creates
 	replaced   []*site.Database     // the live databases that were restored
 	history    history              // nil before readHistory
+	exchanged  map[uint32]bool      // see Exchanged
 }
 
 // New returns a Recovery, which does not connect to the repository until it needs a snapshot.
 func New(ctx context.Context, server *local.Server, options Options) *Recovery {
-	return &Recovery{Server: server, Options: options, ctx: ctx, homes: account.Homes{Root: server.Root}}
+	return &Recovery{Server: server, Options: options, ctx: ctx, homes: account.Homes{Root: server.Root}, exchanged: map[uint32]bool{}}
 }
+
+// Exchanged reports whether live files of a site's user have been replaced or put back, even by a restore that then failed.
+func (r *Recovery) Exchanged(s *site.Site) bool { return r.exchanged[s.UID] }
 
 // connect opens the repository and lists its snapshots, once.
 func (r *Recovery) connect() (err error) {

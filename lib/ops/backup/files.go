@@ -89,6 +89,7 @@ func (r *Recovery) restoreCopy(s *site.Site, found snapshot.Copy, dir, what, to 
 		if place != what && to == "" {
 			r.Hint("the live files are unchanged; to replace them instead, add --replace")
 		} else if to == "" {
+			r.exchanged[s.UID] = true
 			sites.Verify(r.ctx, r.Server, s)
 		}
 		return nil

@@ -221,6 +221,7 @@ func (r *Recovery) restoreBehind(s *site.Site, target, rest, to string, replace 
 			return err
 		}
 		if !r.exists(from) {
+			r.exchanged[s.UID] = true
 			return r.noteRestored(r.onDisk(from), found, r.putBack(stage.path(from), &around, name))
 		}
 		if replace && stage.damaged != nil {
@@ -230,6 +231,7 @@ func (r *Recovery) restoreBehind(s *site.Site, target, rest, to string, replace 
 		if err := errors.Join(os.Chmod(stage.path(around.Dir), 0o700), r.putBack(stage.path(around.Dir), &around, aside)); err != nil || !replace {
 			return r.noteRestored(r.onDisk(around.Dir, aside, name), found, err)
 		}
+		r.exchanged[s.UID] = true
 		if err := r.homes.Exchange(&around, aside, []string{name}); err != nil {
 			return err
 		}

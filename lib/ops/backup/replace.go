@@ -266,6 +266,7 @@ func (r *Recovery) putBackWhole(from ownership.Tree, found snapshot.Copy, sc sco
 	if err := r.putBack(from.Dir, s, "."); err != nil {
 		return err
 	}
+	r.exchanged[s.UID] = true
 	r.Notef("restored %s: %s", r.onDisk(s.Dir), describe(found))
 	return r.replaceDatabases(sc.databases, r.onDisk(s.Dir))
 }
@@ -334,6 +335,7 @@ func (r *Recovery) swapIn(from ownership.Tree, found snapshot.Copy, sc scope) er
 	}
 	aside := r.freeName(s, replacedPrefix, r.Now())
 	if err = r.putBack(from.Dir, s, aside); err == nil {
+		r.exchanged[s.UID] = true
 		err = cmp.Or(r.homes.Exchange(s, aside, names), w.restoreModes())
 	}
 	if err != nil {

@@ -278,19 +278,19 @@ func (r *run) execute() error {
 		return err
 	}
 	r.Editor, r.Seq, r.unserved = x.Editor, x.Seq, r.unserved || r.change.ChangesMail()
-	if err := errors.Join(err, x.Finish(), r.releaseQuota(), r.mergeMail(), r.purgeCaches()); err != nil {
+	if err := errors.Join(err, x.Finish(), r.releaseQuota(), r.mergeMail(), r.afterExchange()); err != nil {
 		return fault.Hint(fault.Errorf("user %s was imported, but: %w", r.result.User, err), "fix the cause, and import the archive again")
 	}
 	return fault.Wrap(r.remember(), "user %s was imported, but that was not recorded", r.result.User)
 }
 
-// purgeCaches drops the cached pages of an account whose files were replaced, and names its other caches.
-func (r *run) purgeCaches() error {
+// afterExchange restarts the sites of an account whose files were replaced, and names the caches that iwx cannot empty.
+func (r *run) afterExchange() error {
 	if !r.result.Refreshed {
 		return nil
 	}
 	appurl.WarnOfObjectCaches(r.ctx, r.server, r.planned.Sites[0])
-	return cascade.Purge(r.ctx, r.server, func(s *site.Site) bool { return s.User == r.result.User })
+	return cascade.AfterExchange(r.ctx, r.server, func(s *site.Site) bool { return s.User == r.result.User })
 }
 
 // content implements sites.Content.

@@ -82,7 +82,7 @@ func switchText(name string, set bool) string {
 func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recovery) error {
 	switch {
 	case v.All:
-		return errors.Join(r.All(v.Mail), v.purge(c, server, func(*site.Site) bool { return true }))
+		return errors.Join(r.All(v.Mail), v.finish(c, server, r, func(*site.Site) bool { return true }))
 	case v.MailDomain != "":
 		domain, err := site.ParseDomain(v.MailDomain)
 		if err != nil {
@@ -124,7 +124,7 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 		if s, hadHome, err = r.Revive(former); err != nil {
 			return err
 		} else if !hadHome || v.At == "" && !v.Replace {
-			return v.purge(c, server, ofUser(s))
+			return v.finish(c, server, r, ofUser(s))
 		}
 	}
 	var of *site.Database
@@ -153,15 +153,16 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 	if err == nil && v.isDatabase() && !v.DryRun {
 		sites.Verify(c, server, s)
 	}
-	return cmp.Or(err, v.purge(c, server, ofUser(s)))
+	return cmp.Or(err, v.finish(c, server, r, ofUser(s)))
 }
 
-// purge empties the page caches of the sites that may have changed.
-func (v *Restore) purge(c *cli.Context, server *local.Server, changed func(*site.Site) bool) error {
+// finish restarts the sites whose files were exchanged, and empties the page caches of the others that may have changed.
+func (v *Restore) finish(c *cli.Context, server *local.Server, r *backup.Recovery, changed func(*site.Site) bool) error {
 	if v.DryRun || v.To != "" {
 		return nil
 	}
-	return cascade.Purge(c, server, changed)
+	err := cascade.AfterExchange(c, server, r.Exchanged)
+	return errors.Join(err, cascade.Purge(c, server, func(s *site.Site) bool { return changed(s) && !r.Exchanged(s) }))
 }
 
 // ofUser selects the sites that have the same user as s, and can therefore share its files and databases.
