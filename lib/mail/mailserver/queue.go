@@ -139,7 +139,7 @@ func (p Places) readHeads(ctx context.Context, ids []string) (map[string]queuedH
 			if i+1 < len(starts) {
 				end = starts[i+1][0]
 			}
-			heads[text[at[2]:at[3]]] = parseHead(text[at[1]:end], trusted)
+			heads[text[at[2]:at[3]]] = parseHead(text[at[1]:end], trustedFor(text[at[0]:end], trusted))
 		}
 		done := len(batch)
 		if failed != nil { // postcat stops at the first missing file
@@ -148,6 +148,18 @@ func (p Places) readHeads(ctx context.Context, ids []string) (map[string]queuedH
 		ids = ids[done:]
 	}
 	return heads, ctx.Err()
+}
+
+// trustedFor returns the networks from which a message can have come out of the cluster. text is what postcat prints,
+// from its first line on. Apart from spam, the filter holds only the cluster's own mail. Such a message can only have
+// come from a node, even if this server is no longer the manager or that node is gone.
+func trustedFor(text, mynetworks string) string {
+	banner, head, _ := strings.Cut(text, "\n")
+	const header = "\nX-Iwx-Hold: "
+	if strings.Contains(banner, "hold/") && strings.Contains(head, header) && !strings.Contains(head, header+heldSpam) {
+		return "0.0.0.0/0 ::/0"
+	}
+	return mynetworks
 }
 
 // parseHead reads what postcat prints for one message. The owner is in the Received line of the server that accepted

@@ -83,3 +83,24 @@ func TestReusedUID(t *testing.T) {
 		}
 	}
 }
+
+// TestOwnerOnFormerManager: what the filter has held keeps its owner on a server that no longer trusts the nodes.
+func TestOwnerOnFormerManager(t *testing.T) {
+	const (
+		node = "Received: from node (unknown [192.0.2.11])\n\tby mgr (Postfix)\n"
+		hold = "X-Iwx-Hold: shop.example is suspended\n"
+		site = "Received: by web1 (Postfix, from userid 20000)\n\tid 4B1\n"
+	)
+	for _, c := range []struct{ queue, head, want string }{
+		{"hold", node + hold + site, "20000"},
+		{"hold", node + site, ""},
+		{"hold", node + hold + node + site, ""},
+		{"hold", node + "X-Iwx-Hold: spam is not forwarded\n" + site, ""},
+		{"deferred/4", node + hold + site, ""}, // A stranger can write that header.
+	} {
+		text := "*** ENVELOPE RECORDS " + c.queue + "/4B2 ***\nsender: info@shop.example\n" + c.head
+		if got := parseHead(text, trustedFor(text, "127.0.0.0/8")).owner; got != c.want {
+			t.Errorf("got %q, want %q:\n%s", got, c.want, text)
+		}
+	}
+}
