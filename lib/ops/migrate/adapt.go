@@ -51,11 +51,8 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 	}
 	var changed []string
 	err = r.eachText(func(in *os.Root, name string, old []byte, whole bool) error {
-		text, clean := a.adapt(name, old)
-		switch differs := !bytes.Equal(text, old); {
-		case differs && (!whole || serialized().Match(old)):
-			text, clean = old, false
-		case differs:
+		text, clean := a.adaptIfEditable(name, old, whole)
+		if !bytes.Equal(text, old) {
 			for _, d := range l.copies {
 				if public.Reveals(name, text, []byte(d.Password)) {
 					text = bytes.ReplaceAll(text, []byte(d.Password), nil)
@@ -133,6 +130,15 @@ func (r *run) withholdPasswords(in *os.Root, name string, text []byte, whole boo
 	}
 	r.Skip("a database password of account %s is overwritten in the copy of %s", r.copyOf, name)
 	return in.WriteFile(path.Base(name), masked, 0o600)
+}
+
+// adaptIfEditable is adapt for what readText has read. It leaves a part of a large file and serialized data as they are.
+func (a *adapter) adaptIfEditable(name string, old []byte, whole bool) (_ []byte, clean bool) {
+	text, clean := a.adapt(name, old)
+	if !bytes.Equal(text, old) && (!whole || serialized().Match(old)) {
+		return old, false
+	}
+	return text, clean
 }
 
 // adapt returns the text of a file for the clone, and whether it is free of the original's logins.

@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 
 	"iwx/lib/archive"
 	"iwx/lib/ops/sites/appurl"
@@ -118,7 +119,7 @@ func (r *run) eachText(use func(in *os.Root, name string, text []byte, whole boo
 // readText calls use with the content of a text file, or with overlapping parts of a large one. It skips other files.
 func readText(buffer *bufio.Reader, in *os.Root, name string, use func(text []byte, whole bool) error) error {
 	const overlap = 4 << 10
-	f, err := in.Open(name)
+	f, err := in.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // A live file may have become a named pipe.
 	if err != nil {
 		return err
 	}

@@ -83,6 +83,9 @@ func (m *Split) plan(choice ownership.Choice) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := m.checkDatabaseNames(); err != nil {
+		return err
+	}
 	before, err := m.server.Store.Owners(m.ctx)
 	if err != nil {
 		return err
@@ -113,20 +116,52 @@ func (m *Split) checkUser() error {
 		return m.checkLeftover(earlier)
 	}
 	if _, err := plan.UserForCopy(m.ctx, m.server, m.site, m.provisional(), m.User, m.DryRun); err != nil {
-		return err
+		return m.refuseName(err)
 	}
-	const hint = "choose another name for the new account"
 	former, err := m.server.Store.FormerSiteOfUser(m.ctx, m.User)
 	if err != nil {
 		return err
 	}
 	if former != nil && former.Domain != m.provisional() {
 		return fault.Hint(fault.New(fault.Failed, "the name %s was used for the deleted site %s, whose files or snapshots may still exist",
-			m.User, former.Domain), hint)
+			m.User, former.Domain), anotherName)
 	}
 	dir := path.Join(m.server.Config.Homes(), m.User)
 	if (ownership.Tree{Dir: path.Join("/", m.server.Root)}).Has(dir) {
-		return fault.Hint(fault.New(fault.Failed, "%s already exists", dir), "move it out of the way, or "+hint)
+		return fault.Hint(fault.New(fault.Failed, "%s already exists", dir), "move it out of the way, or "+anotherName)
+	}
+	return nil
+}
+
+// anotherName is the hint for a name that the new account cannot have.
+const anotherName = "choose another name for the new account"
+
+// refuseName rewords an error about the provisional site, whose name and hints mean nothing to the administrator.
+func (m *Split) refuseName(err error) error {
+	reason := strings.TrimPrefix(fault.Message(err), "site "+m.provisional()+": ")
+	return fault.Hint(fault.New(fault.CodeOf(err), "cannot create account %s: %s", m.User, reason), anotherName)
+}
+
+// databaseNames returns the names of the databases' copies, by those of the originals.
+func (m *Split) databaseNames() map[string]string {
+	names := map[string]string{}
+	for i, d := range reconcile.CopyOf(m.export.Account, archive.Describe(m.User, nil), m.site.Domain).Databases {
+		names[m.export.Databases[i].Name] = d.Name
+	}
+	return names
+}
+
+// checkDatabaseNames fails if another account has the name of a copy. The move would only find that out once the site
+// has been taken offline and copied.
+func (m *Split) checkDatabaseNames() error {
+	var own uint32 // No site has the UID of root.
+	if m.leftover != nil {
+		own = m.leftover.UID
+	}
+	for _, name := range slices.Sorted(maps.Values(m.databaseNames())) {
+		if err := m.server.Store.CheckDatabaseFree(m.ctx, name, own); err != nil {
+			return m.refuseName(err)
+		}
 	}
 	return nil
 }
@@ -211,7 +246,7 @@ func ownersAfterSplit(before state.Owners, domain, user string) state.Owners {
 	return after
 }
 
-// list writes the plan down: first what crosses, and then what stays.
+// list writes the plan down: first what crosses, then what stays, and whether the site is online afterwards.
 func (m *Split) list() error {
 	s, tree := m.site, ownership.Live(m.server.Root, m.site)
 	copies, err := lifecycle.CopySteps(m.ctx, m.server, []*site.Site{s})
@@ -227,9 +262,10 @@ func (m *Split) list() error {
 	for _, other := range lists.Filter(m.others, func(other *site.Site) bool { return other.ServesFiles() }) {
 		roots[other.Domain], _ = tree.Resolve(other.RelativeRoot())
 	}
-	newNames := map[string]string{}
-	for i, d := range reconcile.CopyOf(m.export.Account, archive.Describe(m.User, nil), s.Domain).Databases {
-		newNames[m.export.Databases[i].Name] = d.Name
+	newNames := m.databaseNames()
+	unadaptable, err := m.findUnadaptable(newNames)
+	if err != nil {
+		return err
 	}
 
 	m.Steps = slices.Concat(
@@ -239,6 +275,7 @@ func (m *Split) list() error {
 		partSteps("database", m.selection.Databases, newNames),
 		m.handover.Steps,
 		stayingSteps(s),
+		suspensionSteps(s, m.User, unadaptable),
 		tieSteps(m.selection, roots, services),
 		lifecycle.References(m.others, s.Domain, wordsFor(s, m.selection)),
 		copies)
@@ -248,7 +285,7 @@ func (m *Split) list() error {
 
 // rank orders the steps of a split.
 func rank(step plan.Step) int {
-	return slices.Index([]string{"delete", "create", "move", "copy", "revoke", "leave", "keep"}, step.Action)
+	return slices.Index([]string{"delete", "create", "move", "copy", "revoke", "leave", "keep", "suspend", "resume"}, step.Action)
 }
 
 // leftoverSteps lists the copy of an interrupted run, which may be nil.

@@ -61,6 +61,34 @@ func TestTieStepsNameAnOldCopyThatStaysOnline(t *testing.T) {
 	}
 }
 
+func TestSuspensionSteps(t *testing.T) {
+	for name, c := range map[string]struct {
+		own, forSplit, account bool
+		unadaptable            []string
+		want                   []string
+	}{
+		"online":              {want: []string{"resume site"}},
+		"interrupted split":   {own: true, forSplit: true, want: []string{"resume site"}},
+		"suspended site":      {own: true, want: []string{"suspend site"}},
+		"suspended account":   {account: true, want: []string{"suspend user"}},
+		"both are suspended":  {own: true, account: true, want: []string{"suspend user", "suspend site"}},
+		"file needs an edit":  {unadaptable: []string{"config.php"}, want: []string{"suspend site"}},
+		"edit and an account": {account: true, unadaptable: []string{"config.php"}, want: []string{"suspend user", "suspend site"}},
+	} {
+		s := &site.Site{}
+		s.AccountSuspended = c.account
+		s.SetSuspended(c.own)
+		s.SuspendedForSplit = c.forSplit
+		var got []string
+		for _, step := range suspensionSteps(s, "dora", c.unadaptable) {
+			got = append(got, step.Action+" "+step.Kind)
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
 func TestMask(t *testing.T) {
 	l := logins{passwords: map[string]string{"ann": "Iwx-secret-1"}, hashes: map[string]string{"ann_ro": site.HashDatabasePassword("ch0sen-one")}}
 	for text, want := range map[string]string{
