@@ -98,10 +98,12 @@ func (x *Executor) addGrants() error {
 	return nil
 }
 
-// holdSuspended holds the queued mail of the accounts and sites that the plans have suspended.
-func (x *Executor) holdSuspended() {
+// holdStopped holds the queued mail of the accounts and sites that the plans have suspended, and of the mailboxes that
+// they have deleted.
+func (x *Executor) holdStopped() {
 	var senders mailops.Senders
 	for _, a := range x.accounts {
+		senders.Mailboxes = append(senders.Mailboxes, a.Names(reconcile.Delete, reconcile.Mailbox)...)
 		if a.Op != reconcile.Apply || len(a.Before) == 0 {
 			continue
 		}
@@ -117,7 +119,7 @@ func (x *Executor) holdSuspended() {
 			senders.Domains = append(senders.Domains, lists.Map(a.Have.MailDomains, func(d archive.MailDomain) string { return d.Name })...)
 		}
 	}
-	if senders.UIDs != nil {
+	if len(senders.UIDs)+len(senders.Mailboxes) > 0 {
 		mailops.HoldQueued(x.ctx, x.Server, senders)
 	}
 }
@@ -193,7 +195,7 @@ func (x *Executor) clearMailboxes() (settle func(), err error) {
 
 // serveMail has the manager's mail server load the change, and ends the sessions whose logins no longer work.
 func (x *Executor) serveMail() error {
-	defer x.holdSuspended()
+	defer x.holdStopped()
 	var closed, held []string
 	changed := x.Sites.Change.ChangesMail()
 	for _, a := range x.accounts {

@@ -46,14 +46,15 @@ func Ask(ctx context.Context, server *local.Server, request weblog.Request, limi
 
 // Senders selects the mail of one or more customers.
 type Senders struct {
-	UIDs    []uint32 // of their sites
-	Domains []string // of their mailboxes
+	UIDs      []uint32 // of their sites
+	Domains   []string // for all mailboxes in them
+	Mailboxes []string
 }
 
 // includes reports whether the owner of a queued message is one of the senders.
 func (s Senders) includes(owner string) bool {
 	if strings.Contains(owner, "@") {
-		return slices.Contains(s.Domains, mail.Domain(owner))
+		return slices.Contains(s.Domains, mail.Domain(owner)) || slices.Contains(s.Mailboxes, owner)
 	}
 	return slices.ContainsFunc(s.UIDs, func(uid uint32) bool { return fmt.Sprint(uid) == owner })
 }
@@ -61,9 +62,9 @@ func (s Senders) includes(owner string) bool {
 // queueWait is how long a suspension or a deletion waits for the queue of a server.
 const queueWait = 10 * time.Second
 
-// HoldQueued follows the suspension or deletion of accounts or sites. It has the manager's filter apply that change, holds
-// what the senders have queued on any server, and says what it has found. The change is saved already, so a failure is
-// only a warning. Repeating it is safe.
+// HoldQueued follows the suspension or deletion of accounts, sites or mailboxes. It has the manager's filter apply that
+// change, holds what the senders have queued on any server, and says what it has found. The change is saved already, so
+// a failure is only a warning. Repeating it is safe.
 func HoldQueued(ctx context.Context, server *local.Server, senders Senders) {
 	if err := reviewQueues(ctx, server, senders, true); err != nil {
 		server.Warnf("some queued mail may not be on hold yet: %s", fault.Message(err))
@@ -79,9 +80,39 @@ func NoteHeld(ctx context.Context, server *local.Server, senders Senders) {
 	}
 }
 
-func reviewQueues(ctx context.Context, server *local.Server, senders Senders, hold bool) error {
+// A Pending is what one sender has in the queues of all servers.
+type Pending struct {
+	Owner   string // as iwx-mail queue names it
+	Summary string // such as "3 queued messages of example.org (1 on mgr, 2 on web1)"
+}
+
+// ListQueued returns what HoldQueued would hold now. If it fails, the list has what the other servers have reported.
+func ListQueued(ctx context.Context, server *local.Server, senders Senders) ([]Pending, error) {
+	managed, err := managesQueues(ctx, server, senders)
+	if err != nil || !managed {
+		return nil, err
+	}
+	found, missing, err := findQueued(ctx, server, senders)
+	if err != nil {
+		return nil, err
+	}
+	list, err := summarize(ctx, server, found)
+	if err != nil {
+		return nil, err
+	}
+	return list, missing
+}
+
+// managesQueues reports whether iwx is in charge of Postfix. Without a mail domain, the administrator is, unless the
+// senders had the last one until just now.
+func managesQueues(ctx context.Context, server *local.Server, senders Senders) (bool, error) {
 	revision, _, err := server.Store.MailRevision(ctx)
-	if err != nil || revision == "" { // Without a mail domain, Postfix is the administrator's.
+	return revision != "" || len(senders.Domains) > 0, err
+}
+
+func reviewQueues(ctx context.Context, server *local.Server, senders Senders, hold bool) error {
+	managed, err := managesQueues(ctx, server, senders)
+	if err != nil || !managed {
 		return err
 	}
 	if err := serveIfChanged(ctx, server); err != nil { // The queues can be held nevertheless.
@@ -100,19 +131,31 @@ func reviewQueues(ctx context.Context, server *local.Server, senders Senders, ho
 	} else {
 		found = lists.Filter(found, func(message queued) bool { return message.Held })
 	}
-	if len(found) == 0 {
-		return missing
-	}
-	directory, err := server.Store.MailAsEntered(ctx)
+	list, err := summarize(ctx, server, found)
 	if err != nil {
 		return err
 	}
-	byOwner := lists.Group(found, func(message queued) string { return message.OwnerName(directory) })
-	for _, owner := range slices.Sorted(maps.Keys(byOwner)) {
-		server.Notef("%s: %s", state, describeQueued(directory, owner, byOwner[owner]))
-		server.Hint("iwx-mail queue, then iwx-mail discard " + owner + " or iwx-mail release " + owner)
+	for _, pending := range list {
+		server.Notef("%s: %s", state, pending.Summary)
+		server.Hint("iwx-mail queue, then iwx-mail discard " + pending.Owner + " or iwx-mail release " + pending.Owner)
 	}
 	return missing
+}
+
+// summarize groups messages by their owners, and sorts those.
+func summarize(ctx context.Context, server *local.Server, messages []queued) (list []Pending, err error) {
+	if len(messages) == 0 {
+		return nil, nil
+	}
+	directory, err := server.Store.MailAsEntered(ctx)
+	if err != nil {
+		return nil, err
+	}
+	byOwner := lists.Group(messages, func(message queued) string { return message.OwnerName(directory) })
+	for _, owner := range slices.Sorted(maps.Keys(byOwner)) {
+		list = append(list, Pending{Owner: owner, Summary: describeQueued(directory, owner, byOwner[owner])})
+	}
+	return list, nil
 }
 
 // queued is a message in the queue of a server.

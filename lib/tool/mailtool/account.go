@@ -10,6 +10,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
+	mailops "iwx/lib/ops/mail"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 )
@@ -234,6 +235,7 @@ func (v *deleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
+	mailops.HoldQueued(c, m.Server, mailops.Senders{Mailboxes: []string{a.Name}})
 	if err := mailserver.Kick(c, m.Root, a.Name); err != nil {
 		return err
 	}

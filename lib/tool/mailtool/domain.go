@@ -155,6 +155,7 @@ func (v *domainDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err := m.serve(c); err != nil {
 		return err
 	}
+	mailops.HoldQueued(c, m.Server, mailops.Senders{Domains: []string{domain}})
 	if err := mailserver.Kick(c, m.Root, "*@"+domain); err != nil {
 		return err
 	}

@@ -100,7 +100,8 @@ func PlanDeletion(ctx context.Context, server *local.Server, domains []string, o
 		return nil, err
 	}
 	isOfChosen := func(held state.Holding) bool { return chosen[held.Site] }
-	d.Steps = slices.Concat(d.Steps, holdingSteps(d.holdings, after, isOfChosen), copies)
+	queued := queueSteps(ctx, server, mailSenders(d.rows, nil))
+	d.Steps = slices.Concat(d.Steps, holdingSteps(d.holdings, after, isOfChosen), queued, copies)
 	return d, nil
 }
 

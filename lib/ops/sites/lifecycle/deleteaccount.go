@@ -105,7 +105,7 @@ func (d *AccountDeletion) planAccount(ctx context.Context) error {
 	for _, domain := range sites.MailDomains(a.Holdings) {
 		d.Steps.Add(messages, "path", messagesOf(domain), "")
 	}
-	d.Steps = append(d.Steps, copies...)
+	d.Steps = slices.Concat(d.Steps, queueSteps(ctx, server, mailSenders(a.Rows, a.Holdings)), copies)
 	return nil
 }
 

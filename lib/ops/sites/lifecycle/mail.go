@@ -6,7 +6,9 @@ import (
 	"iwx/lib/local"
 	mailops "iwx/lib/ops/mail"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/plan"
 	"iwx/lib/state"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
 
@@ -15,6 +17,19 @@ import (
 func mailSenders(rows []state.SiteRow, holdings []state.Holding) mailops.Senders {
 	uids := lists.Map(rows, func(row state.SiteRow) uint32 { return row.UID })
 	return mailops.Senders{UIDs: lists.Unique(uids), Domains: sites.MailDomains(holdings)}
+}
+
+// queueSteps lists the queued mail that a deletion puts on hold. A queue that cannot be read must not prevent the
+// deletion, so that is a step too.
+func queueSteps(ctx context.Context, server *local.Server, senders mailops.Senders) (steps plan.Steps) {
+	list, err := mailops.ListQueued(ctx, server, senders)
+	for _, pending := range list {
+		steps.Add("hold", "queued mail", pending.Owner, pending.Summary)
+	}
+	if err != nil {
+		steps.Add("hold", "queued mail", "unknown", "there may be more: "+fault.Message(err))
+	}
+	return steps
 }
 
 // reviewMail holds the queued mail of an account that has been suspended, or names what a resumed one still has on hold.
