@@ -40,7 +40,9 @@ func (s *Server) room(p *processes) room {
 		return room{old: max(16, 4*p.current)}
 	}
 	slots := s.slots(p.main)
-	return room{old: max(1, slots/2), slots: slots}
+	// A reload makes the current workers old too, and their successors need slots.
+	const forSuccessors = 3
+	return room{old: max(1, slots/4, min(slots/2, slots-p.current-forSuccessors)), slots: slots}
 }
 
 // IsCrowded reports whether the server has so many old processes that it should not be reloaded yet. EndOld makes room.
@@ -110,7 +112,7 @@ func (s *Server) EndOld(pressure Pressure) ([]Ending, error) {
 		h.sample(connections, pressure.Now)
 	}
 	room := s.room(&p)
-	h.noteStarving(room.slots > 0 && len(p.old)+p.current >= room.slots && len(p.old) > room.old && p.hasBacklog(), pressure.Now)
+	h.noteStarving(room.slots > 0 && len(p.old)+p.current >= room.slots && len(p.old) > room.slots/2 && p.hasBacklog(), pressure.Now)
 
 	for _, a := range h.Processes {
 		if a.Ended { // It has ignored the first signal.

@@ -20,11 +20,11 @@ const (
 // HasSites reports whether iwx has given the server any sites.
 func (s *Server) HasSites() bool { return atomicfile.Exists(s.File(otherNamesFile)) }
 
-// SeemsStuck reports whether visitors are waiting to be accepted right now, or no worker accepts any. That also happens
-// in a healthy server, so it is only a reason to call Probe.
-func (s *Server) SeemsStuck() bool {
+// HasBacklog reports whether visitors are waiting to be accepted right now. That also happens in a healthy server, so it
+// is only a reason to call Probe.
+func (s *Server) HasBacklog() bool {
 	p, err := s.processes()
-	return err == nil && p.main != 0 && (p.current == 0 || p.hasBacklog())
+	return err == nil && p.hasBacklog()
 }
 
 // LongestPause returns how long a healthy server may be silent, which it is while it reads its sites.

@@ -3,12 +3,14 @@ package upkeep
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -22,8 +24,9 @@ type WebWatcher struct {
 	Log     *slog.Logger
 	Changed func() // is called when the file has changed; may be nil
 
-	probed time.Time
-	silent time.Time // the start of the first probe that failed; zero after a success
+	backlog bool // at the previous check
+	probed  time.Time
+	silent  time.Time // the start of the first probe that failed; zero after a success
 }
 
 // Check probes the web server if that is due. The daemon calls it every second.
@@ -34,11 +37,15 @@ func (w *WebWatcher) Check(ctx context.Context) error {
 	}
 	noted := atomicfile.Exists(w.Server.WebSilent)
 	due := noted || !w.silent.IsZero() || wait.Since(w.probed, now) >= probeEvery
-	for _, web := range vhost.Find(w.Server.Root) {
-		if !web.HasSites() || !due && !web.SeemsStuck() {
-			continue
-		}
-		w.probed = now
+	servers := lists.Filter(vhost.Find(w.Server.Root), (*vhost.Server).HasSites)
+	hadBacklog := w.backlog
+	w.backlog = slices.ContainsFunc(servers, (*vhost.Server).HasBacklog)
+	lasting := hadBacklog && w.backlog // Every reload causes a brief one.
+	if !due && !lasting {
+		return nil
+	}
+	w.probed = now
+	for _, web := range servers {
 		why, err := web.Probe(ctx)
 		if err != nil {
 			return err

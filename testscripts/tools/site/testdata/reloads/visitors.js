@@ -2,7 +2,7 @@
 //
 // Changes one site again and again, and after each change opens a WebSocket and an event stream of another, which stay
 // open. Meanwhile it requests pages of a third, and keeps a download and an upload going. If SECONDS is 0, each change
-// waits for its reload. Otherwise the changes are spread over that time, and some requests take 20 seconds.
+// waits for its reload. Otherwise the changes are spread over that time, and a fourth site takes 20 seconds to answer.
 const fs = require('fs'), http = require('http');
 const sleep = require('timers/promises').setTimeout;
 const run = require('util').promisify(require('child_process').exec);
@@ -27,7 +27,11 @@ function answer(request) {
 async function page(site, path, limit) {
   const body = await answer(open(site, path, {signal: AbortSignal.timeout(limit)}).end());
   count.pages++;
-  count.failed += body === null;
+  if (body === null) {
+    count.failed++;
+    console.error(`the request for ${site}${path} failed`);
+    if (!seconds) process.exit(1); // The next change would wait for a stalled server.
+  }
 }
 
 function hold(path, headers) {
@@ -63,12 +67,17 @@ async function upload() {
   return await received === String(size) ? 'complete' : 'cut short';
 }
 
+// runs is false for a process that has ended, even if its parent has not noticed yet.
+function runs(pid) {
+  return fs.existsSync(`/proc/${pid}/exe`);
+}
+
 // countOld counts the web server's workers that have closed its listeners, and the current ones, which a reload adds to them.
 async function countOld() {
   const main = fs.readFileSync(pidFile, 'utf8').trim();
   const children = () => fs.readFileSync(`/proc/${main}/task/${main}/children`, 'utf8').split(' ').filter(Boolean);
   const before = children(), {stdout} = await run('ss -Hltnp');
-  const old = children().filter(pid => before.includes(pid) && !stdout.includes(`pid=${pid},`));
+  const old = children().filter(pid => before.includes(pid) && !stdout.includes(`pid=${pid},`) && runs(pid));
   count.old = Math.max(count.old, old.length);
   count.current = Math.max(count.current, before.filter(pid => stdout.includes(`pid=${pid},`)).length);
 }
@@ -83,8 +92,8 @@ async function repeat(pause, work) {
   fs.writeFileSync(process.env.IWX_ROOT + '/srv/iwx/home/other/public_html/large.bin', '', {mode: 0o644});
   fs.truncateSync(process.env.IWX_ROOT + '/srv/iwx/home/other/public_html/large.bin', fileSize);
   const transfers = Promise.all([download(), upload()]);
-  const visits = [repeat(100, () => page('other.example', '/index.html', 10000))];
-  if (seconds) visits.push(repeat(5000, () => page('app.example', '/slow', 40000)), repeat(2000, countOld));
+  const visits = [repeat(100, () => page('other.example', '/index.html', 10000)), repeat(seconds ? 2000 : 500, countOld)];
+  if (seconds) visits.push(repeat(5000, () => page('slow.example', '/slow', 40000)));
   const start = Date.now();
   let longest = 0;
   for (let n = 1; n <= changes && !count.failed; n++) {
