@@ -37,7 +37,7 @@ func (r *Relay) serveApplication(ctx context.Context) error {
 				return err
 			}
 			defer server.Close()
-			return converse(ctx, newSocket(client), newSocket(server), release)
+			return converse(ctx, r.Port, newSocket(client), newSocket(server), release)
 		})
 	}
 	took := wait.Stopwatch()
@@ -47,7 +47,7 @@ func (r *Relay) serveApplication(ctx context.Context) error {
 // converse passes bytes between the web server and the application as they arrive. It parses them only to learn where
 // each response begins and ends, so that it can close the connection between two requests. Web servers do not pipeline.
 // The web server keeps its connection even if the application wants a new one for each request, as gunicorn does.
-func converse(ctx context.Context, client, server *socket, upgraded func()) error {
+func converse(ctx context.Context, port int, client, server *socket, upgraded func()) error {
 	var spent atomic.Bool  // The next request needs a new connection to the application.
 	var active atomic.Bool // A request has arrived, and its response has not begun.
 	requests := make(chan *http.Request, 4)
@@ -113,6 +113,7 @@ func converse(ctx context.Context, client, server *socket, upgraded func()) erro
 			_, err = io.Copy(io.Discard, out)
 			return err
 		}
+		held.data = publishLocation(held.data, request, response, port)
 		last, delimited := response.Close, response.ContentLength >= 0 || response.TransferEncoding != nil
 		switch head, _, _ := bytes.Cut(held.data, []byte("\n\r\n")); {
 		case !bytes.HasPrefix(head, []byte("HTTP/1.")) || bytes.HasPrefix(head, []byte("HTTP/1.1 1")):
