@@ -13,6 +13,12 @@ import (
 	"iwx/lib/sys/lists"
 )
 
+// OutputDir is the directory in a user's home that has the output of its sites' programs.
+const OutputDir = ".iwx-programs"
+
+// OutputFiles returns the names in OutputDir of a site's current file, and of the one before the last rotation.
+func OutputFiles(domain string) (current, rotated string) { return domain + ".log", domain + ".log.1" }
+
 // Program is a command that iwx-sited keeps running for a site: its web application, or a worker. See iwx-programs(7).
 type Program struct {
 	Name        string   `json:"name"`
@@ -81,6 +87,18 @@ func (s *Site) Target() string {
 		return UnixTarget + host.At("").SiteSocket(s.ApplicationService())
 	}
 	return s.Proxy
+}
+
+// RoutesLike reports whether the web server forwards the same requests to the same place for both versions of a site.
+func (s *Site) RoutesLike(other *Site) bool {
+	if s.Target() != other.Target() {
+		return false
+	}
+	mine, theirs := s.WebApplication(), other.WebApplication()
+	if mine == nil || theirs == nil {
+		return mine == theirs
+	}
+	return slices.Equal(mine.Static, theirs.Static)
 }
 
 // CheckPrograms validates the programs, and the settings that conflict with them.

@@ -12,14 +12,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/site"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
 
 const (
-	outputDir  = ".iwx-programs" // in the user's home
-	maxOutput  = 5 << 20         // bytes, from which a file there is rotated
+	maxOutput  = 5 << 20 // bytes, from which a file in site.OutputDir is rotated
 	maxPending = 2 * bytesPerMinute
 )
 
@@ -39,28 +39,29 @@ func (s *Supervisor) CopyOutput(ctx context.Context) error {
 }
 
 // appendOutput adds text to the file of a site, unless that is nil or runs no programs.
-func appendOutput(site *unit.Site, text []byte) error {
-	if site == nil {
+func appendOutput(of *unit.Site, text []byte) error {
+	if of == nil {
 		return nil
 	}
-	services := slices.Concat(site.Services, site.Workers)
+	services := slices.Concat(of.Services, of.Workers)
 	i := slices.IndexFunc(services, func(svc unit.Service) bool { return svc.Own != nil })
 	if i < 0 {
 		return nil
 	}
-	home, err := filepath.Rel(site.Dir, strings.TrimPrefix(services[i].Env[0], "HOME="))
+	home, err := filepath.Rel(of.Dir, strings.TrimPrefix(services[i].Env[0], "HOME="))
 	if err != nil {
 		return err
 	}
-	dir := filepath.Join(home, outputDir)
-	path := filepath.Join(dir, site.Domain+".log")
-	return asUser(site, site.Dir, func(root *os.Root) error {
+	dir := filepath.Join(home, site.OutputDir)
+	current, rotated := site.OutputFiles(of.Domain)
+	path := filepath.Join(dir, current)
+	return asUser(of, of.Dir, func(root *os.Root) error {
 		if err := root.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
 		info, err := root.Stat(path)
 		if err == nil && info.Size() > maxOutput {
-			if err := root.Rename(path, path+".1"); err != nil {
+			if err := root.Rename(path, filepath.Join(dir, rotated)); err != nil {
 				return err
 			}
 		}

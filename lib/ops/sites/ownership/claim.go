@@ -70,6 +70,17 @@ func (v *view) claimConfigured(alone bool) {
 	}
 }
 
+// claimOutput claims the files with the output of the site's programs, so that they do not travel with another site.
+func (v *view) claimOutput() {
+	current, rotated := site.OutputFiles(v.Site.Domain)
+	for _, file := range []string{current, rotated} {
+		name := path.Join(site.HomeName, site.OutputDir, file)
+		if v.Has(name) && v.mayClaim(name) {
+			v.paths.add(name, v.Site.Domain, conventional)
+		}
+	}
+}
+
 // innerDir matches the directories that are part of a larger application by convention.
 var innerDir = input.Pattern(`/(public|public_html|pub|web|webroot|www|html|htdocs|httpdocs|docroot|dist|current|releases(/[^/]+)?)$`)
 

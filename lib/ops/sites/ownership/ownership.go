@@ -137,6 +137,7 @@ func (m *Map) examine(ctx context.Context, root string, sites []*site.Site, view
 			if err := v.search(ctx, settled); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return nil, err
 			}
+			v.claimOutput()
 		}
 	}
 	for _, s := range sites {

@@ -41,6 +41,10 @@ func TestFind(t *testing.T) {
 				s.Programs = []site.Program{{Command: []string{"/bin/php", "$HOME/bot/artisan", "work"}}}
 			},
 			"database ann_a,home/a,home/bot||home/b|database ann_ab"},
+		{"the output of programs", "home/a", "home/b", files{
+			"home/.iwx-programs/a.example.log": "dbname=ann_ab", "home/.iwx-programs/b.example.log": "", "home/.iwx-programs/b.example.log.1": "",
+		}, nil, "home/.iwx-programs/a.example.log,home/a||home/.iwx-programs/b.example.log,home/.iwx-programs/b.example.log.1,home/b|" +
+			"database ann_a,database ann_ab"},
 		{"corrected", "home/a/public", "home/b", files{"home/a/.env": "DB_NAME=ann_a", "home/b/.env": "DB_NAME=ann_ab", "home/data/x": ""},
 			func(s *site.Site) { s.AppDirs, s.AppDatabases = []string{"home/data"}, []string{"ann_ab"} },
 			"database ann_ab,home/a/public,home/data||home/b|database ann_a,home/a/.env"},

@@ -250,7 +250,7 @@ func (p *Plan) putIfChanged(a *Account, s site.Site, row *state.SiteRow) error {
 	switch {
 	case spec.Equal(&row.Spec) && (a.HasFile == nil || len(a.Sites) > 1): // Files need one site in the change.
 		return nil
-	case a.Op == reconcile.Rollback: // It changes nothing that is rendered, and must not depend on a template.
+	case a.Op == reconcile.Rollback && s.RoutesLike(&row.Site): // Nothing to render, so a broken template does not matter.
 		p.Change.Specs = append(p.Change.Specs, spec)
 		return s.Check()
 	case s.Suspended:
