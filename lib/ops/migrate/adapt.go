@@ -50,6 +50,7 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 		return err
 	}
 	var changed []string
+	variablesFiles := tree.VariablesFiles()
 	err = r.eachText(func(in *os.Root, name string, old []byte, whole bool) error {
 		text, clean := a.adaptIfEditable(name, old, whole)
 		if !bytes.Equal(text, old) {
@@ -80,6 +81,8 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 		}
 		if path.Base(name) == ".htaccess" && appurl.Pattern(original).Match(text) || appurl.IsSet(text, original) {
 			r.Skip("%s contains the original's address, and may redirect visitors there", name)
+		} else if appurl.ListsHosts(name, variablesFiles) && appurl.Mentions(text, original) {
+			r.Skip("%s contains the original's domain; the copy may refuse its visitors until you change that", name)
 		}
 		return nil
 	})

@@ -40,12 +40,27 @@ const MaxFile = 4 << 20
 var (
 	addressSetting = input.Pattern(`\b(WP_HOME|WP_SITEURL|WP_CONTENT_URL|APP_URL|live_site)\b.*`)
 	fixedAddress   = input.Pattern(`(define\(\s*['"]WP_(?:HOME|SITEURL)['"]\s*,\s*)(['"])https?://[\w.:-]+`)
+	djangoSettings = input.Pattern(`/settings(/\w+)?\.py$`)
 	endOfSettings  = input.Pattern(`(?m)^[ \t]*(\$table_prefix\b|require.*wp-settings\.php)`)
 )
 
 // Pattern matches the host of a URL that leads to a site.
 func Pattern(s *site.Site) *regexp.Regexp {
 	return regexp.MustCompile(`://(?:www\.)?(?:` + lists.Join(s.Names(), "|", regexp.QuoteMeta) + `)($|[^\w.-])`)
+}
+
+// mention matches a name of a site in a URL, or as a word of its own, as in a list of allowed hosts.
+func mention(s *site.Site) *regexp.Regexp {
+	return regexp.MustCompile(`(?i)(://|[\s=,'"])(www\.|\.)?(` + lists.Join(s.Names(), "|", regexp.QuoteMeta) + `)($|[^\w.-])`)
+}
+
+// Mentions reports whether a text has a name of a site, even outside a URL.
+func Mentions(text []byte, s *site.Site) bool { return mention(s).Match(text) }
+
+// ListsHosts reports whether a file is one in which web applications list the names that they answer to: Django's settings,
+// or one of the variables files of the site's programs.
+func ListsHosts(name string, variablesFiles []string) bool {
+	return djangoSettings().MatchString(name) && !strings.Contains(name, "/site-packages/") || slices.Contains(variablesFiles, name)
 }
 
 // moveAddress replaces the names of a site with domain, in the settings that tell an application its address.
@@ -124,7 +139,7 @@ func Preview(ctx context.Context, server *local.Server, gone, s *site.Site, doma
 
 // settingsWith names the settings of a user that mention the names which a site has given up.
 func settingsWith(ctx context.Context, server *local.Server, gone, renamed *site.Site) (places []string) {
-	names := regexp.MustCompile(`(?i)(://|[\s='"])(www\.)?(` + lists.Join(gone.Names(), "|", regexp.QuoteMeta) + `)($|[^\w.-])`)
+	names := mention(gone)
 	if names.MatchString(gone.Crontab) {
 		places = append(places, "the crontab")
 	}
@@ -158,12 +173,16 @@ func update(ctx context.Context, server *local.Server, old, renamed *site.Site, 
 		return nil, nil, nil, err
 	}
 	files := []string{WordPressFile, EnvFile, ".htaccess", "configuration.php", "settings.php", "config.php", "LocalSettings.php"}
-	err = archive.WalkIn(ownership.Live(server.Root, renamed).Dir, ".", func(in *os.Root, dir string, e fs.DirEntry) error {
+	tree := ownership.Live(server.Root, renamed)
+	variablesFiles := tree.VariablesFiles()
+	err = archive.WalkIn(tree.Dir, ".", func(in *os.Root, dir string, e fs.DirEntry) error {
 		name := path.Join(dir, e.Name())
 		if !ownership.IsContent(name) {
 			return fs.SkipDir
 		}
-		if !e.Type().IsRegular() || !slices.Contains(files, e.Name()) || owners.Of(renamed, name) == ownership.Foreign {
+		listsHosts := ListsHosts(name, variablesFiles)
+		isSettings := listsHosts || slices.Contains(files, e.Name())
+		if !e.Type().IsRegular() || !isSettings || owners.Of(renamed, name) == ownership.Foreign {
 			return ctx.Err()
 		}
 		text := ownership.ReadText(in, e.Name(), MaxFile)
@@ -172,7 +191,7 @@ func update(ctx context.Context, server *local.Server, old, renamed *site.Site, 
 			changed = append(changed, name)
 			return write(in, e.Name(), moved)
 		}
-		if Pattern(old).Match(text) {
+		if Pattern(old).Match(text) || listsHosts && Mentions(text, old) {
 			left = append(left, name)
 		}
 		if e.Name() == WordPressFile {

@@ -72,6 +72,18 @@ func (t Tree) Resolve(name string) (resolved string, links []string) {
 	return resolved, links
 }
 
+// VariablesFiles returns the paths that the variables files of the site's programs lead to.
+func (t Tree) VariablesFiles() []string {
+	var names []string
+	for _, p := range t.Site.Programs {
+		if p.EnvFile != "" {
+			resolved, _ := t.Resolve(p.EnvFile)
+			names = append(names, resolved)
+		}
+	}
+	return names
+}
+
 // LacksRoot reports whether the site needs a document root that the tree does not have. It does not follow links
 // that lead outside.
 func (t Tree) LacksRoot() bool {
