@@ -168,7 +168,7 @@ func (s *Supervisor) load(domain string, inherited map[string]*os.File) (renewed
 		if changed {
 			renewed = append(renewed, svc)
 		}
-		if changed || svc.run == nil {
+		if changed || svc.run == nil || svc.run.keptFor != "" { // A release that has failed may have been repaired since.
 			s.replace(svc)
 		}
 	}

@@ -24,12 +24,14 @@ func (u Units) MarkRun(service string, starting bool) {
 const StartService = "site-start"
 
 // AwaitStart waits for the trial of a site's web application on this server, and returns why it has failed, or "". If the
-// application is not running, an earlier trial says nothing about its present files, so it starts once more.
+// application is not running, or only its previous release is, an earlier trial says nothing about its present files, so
+// it starts once more.
 func (u Units) AwaitStart(ctx context.Context, domain string) string {
 	if _, err := site.ParseDomain(domain); err != nil {
 		return err.Error()
 	}
-	if u.DaemonRuns() && !u.runsApplication(domain) {
+	hasFailed := u.Noted(NotStarted, domain, NoticeLasts) != ""
+	if u.DaemonRuns() && (hasFailed || !u.runsApplication(domain)) {
 		if err := u.load(ctx, []string{domain}); err != nil {
 			return err.Error()
 		}
