@@ -126,7 +126,7 @@ func freeText() map[string]string {
 		"iwx-queue":         "--rolling --umask --mode --check --reload --reason --grep",
 		"iwx-site": "--user --alias --quota --mail-hourly --docroot --redirect --proxy --cache --cache-ignore --cache-keep " +
 			"--login-limit --shield --spread --memory --cpu --tasks --database-connections --query-timeout --index --close --no-close " +
-			"--app-dir --dir --env-file --static --drop --open --share --month --since add:domain copy new",
+			"--app-dir --dir --env-file --static --program --drop --open --share --month --since add:domain copy new",
 	}
 }
 

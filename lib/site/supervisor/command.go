@@ -1,18 +1,22 @@
 package supervisor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"iwx/lib/site"
 	"iwx/lib/site/localhost"
 	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/running"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 )
 
 // writeCLI fills the directory in which the commands of a site find the php(1) and the settings of a PHP service.
@@ -47,8 +51,10 @@ func WriteCLI(root string, spec site.Spec) error {
 }
 
 // RunCommand runs a command in the foreground as a site's PHP would: as its user, in its namespaces and within its
-// limits. env has further variables. It returns the exit code; see sandbox.Command.Run.
-func RunCommand(ctx context.Context, root string, of *site.Site, argv, env []string, streams []*os.File) (code int, err error) {
+// limits. env has further variables. Unless like is nil, the command gets the directory and the variables of that program.
+// It returns the exit code; see sandbox.Command.Run.
+func RunCommand(ctx context.Context, root string, of *site.Site, like *site.Program, argv, env []string,
+	streams []*os.File) (code int, err error) {
 	s := &Supervisor{Units: unit.On(root, nil)}
 	s.slices.init(s.Units)
 	at := func(path string) string { return filepath.Join("/", root, path) }
@@ -56,6 +62,19 @@ func RunCommand(ctx context.Context, root string, of *site.Site, argv, env []str
 	c := s.sandboxOf(u, []string{filepath.Dir(u.Dir)})
 	c.Argv = append([]string{"/bin/sh", "-c", `cd "$1" 2>/dev/null || cd || exit; shift; exec "$@"`, "iwx-site", at(of.DocumentRoot())}, argv...)
 	c.Env = slices.Concat(c.Env, env, s.Environment(of), s.databaseEnv(of.Localhost))
+	if like != nil {
+		libexec, err := host.LibexecDir()
+		if err != nil {
+			return 0, err
+		}
+		s.Relay = filepath.Join(libexec, running.Daemon)
+		program := *like
+		program.Directory = cmp.Or(program.Directory, of.RelativeRoot())
+		assignments, _ := splitCommand(program.Command, at(of.Home), "")
+		steps := slices.Concat(s.preparation(u.Dir, &program), assignments, []string{`exec "$@"`})
+		c.Argv = append([]string{"/bin/sh", "-c", evalStart, "iwx-site"}, argv...)
+		c.Env = append(c.Env, startVariable+"="+strings.Join(steps, " && "))
+	}
 	var unlimited error
 	code, err = c.Run(streams, func(pid int) bool {
 		unlimited = s.slices.place(ctx, u, "Command", pid)

@@ -16,6 +16,7 @@ import (
 
 type runVerb struct {
 	Sensitive bool     `help:"Keep the command's arguments out of the journal."`
+	Program   string   `placeholder:"NAME" help:"Use the directory and the variables of this program of the site."`
 	Domain    string   `arg:"" complete:"site" help:"The site's domain name."`
 	Command   cli.Argv `arg:"" passthrough:"partial" complete:"command" help:"The command and its arguments."`
 }
@@ -28,6 +29,15 @@ func (v *runVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	if row.Deleted {
 		return checkActive(&row.Spec)
+	}
+	var like *site.Program
+	if v.Program != "" {
+		named := programArgs{Name: v.Program}
+		i, err := named.index(&row.Site)
+		if err != nil {
+			return err
+		}
+		like = &row.Programs[i]
 	}
 	if row.Suspended {
 		if err := supervisor.WriteCLI(server.Root, row.Spec); err != nil {
@@ -50,7 +60,7 @@ func (v *runVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	c.Clean() // a shell that stays open must not keep the state open
 	stdin, stdout, stderr := c.Streams()
-	code, err := supervisor.RunCommand(c, server.Root, &row.Site, v.Command, env, []*os.File{stdin.(*os.File), stdout.(*os.File), stderr.(*os.File)})
+	code, err := supervisor.RunCommand(c, server.Root, &row.Site, like, v.Command, env, []*os.File{stdin.(*os.File), stdout.(*os.File), stderr.(*os.File)})
 	if err != nil {
 		return err
 	}
