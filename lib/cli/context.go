@@ -57,16 +57,16 @@ func (c *Context) Clean() {
 // a NUL byte.
 func (c *Context) ReadInput(name string, limit int) (text []byte, source string, err error) {
 	source = "standard input"
-	r := c.Stdin
+	stream := input.Reader(c, c.Stdin)
 	if name != "-" {
 		f, err := input.Open(c, name)
 		if err != nil {
 			return nil, name, fault.WithCode(err, fault.Usage)
 		}
 		defer f.Close()
-		source, r = name, f
+		source, stream = name, f.Stream
 	}
-	text, err = io.ReadAll(io.LimitReader(r, int64(limit)+1))
+	text, err = stream.ReadAtMost(limit + 1)
 	if err != nil {
 		return nil, source, fmt.Errorf("%s: %w", source, err)
 	}

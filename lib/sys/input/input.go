@@ -71,6 +71,15 @@ func (s *Stream) Read(p []byte) (int, error) {
 	return copy(p, data), err
 }
 
+// ReadAtMost reads to the end, or until it has limit bytes. It is much cheaper than io.ReadAll of the stream, whose
+// every read starts a goroutine.
+func (s *Stream) ReadAtMost(limit int) ([]byte, error) {
+	if err := s.ctx.Err(); err != nil {
+		return nil, err
+	}
+	return Wait(s.ctx, func() ([]byte, error) { return io.ReadAll(io.LimitReader(s.r, int64(limit))) })
+}
+
 // File is an open file, bound to a context.
 type File struct {
 	*Stream
@@ -115,7 +124,7 @@ func ReadFile(ctx context.Context, name string, limit int) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
+	data, err := f.ReadAtMost(limit + 1)
 	if err == nil && len(data) > limit {
 		err = fmt.Errorf("%s: %w: over %d bytes", name, ErrTooLong, limit)
 	}

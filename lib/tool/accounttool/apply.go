@@ -3,6 +3,8 @@ package accounttool
 import (
 	"cmp"
 	"errors"
+	"slices"
+	"sync"
 
 	"iwx/lib/archive/document"
 	"iwx/lib/archive/reconcile"
@@ -13,6 +15,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/panics"
 )
 
 type applyVerb struct {
@@ -76,16 +79,27 @@ func (v *applyVerb) Run(c *cli.Context, server *local.Server) (err error) {
 	return err
 }
 
-func (v *applyVerb) read(c *cli.Context) (all []*document.Document, err error) {
-	var wrong fault.List
-	for _, file := range v.Files {
-		var list []*document.Document
-		text, name, err := c.ReadInput(file, document.MaxSize)
-		if err == nil {
-			list, err = document.Parse(name, text)
+// read returns the descriptions in all files, or the mistakes in all of them. Parsing takes longer than everything else
+// if nothing has changed, so a few files are parsed at a time.
+func (v *applyVerb) read(c *cli.Context) ([]*document.Document, error) {
+	const readers = 4
+	var reading sync.Mutex // Standard input may be named twice.
+	byFile := make([][]*document.Document, len(v.Files))
+	errs := panics.Each(len(v.Files), readers, func(i int) error {
+		if v.Files[i] == "-" {
+			reading.Lock()
+			defer reading.Unlock()
 		}
-		all = append(all, list...)
+		text, name, err := c.ReadInput(v.Files[i], document.MaxSize)
+		if err != nil {
+			return err
+		}
+		byFile[i], err = document.Parse(name, text)
+		return err
+	})
+	var wrong fault.List
+	for _, err := range errs {
 		wrong.Add(err)
 	}
-	return all, wrong.Join()
+	return slices.Concat(byFile...), wrong.Join()
 }
