@@ -50,6 +50,24 @@ func (s *server) readGrants(ctx context.Context, users string) (grants map[strin
 	return grants, fmt.Sprint(users, "\n", grants, "\n")
 }
 
+// GrantedInPostfix returns the domains that main.cf grants to a user by name. There are none without Postfix.
+func GrantedInPostfix(ctx context.Context, root, user string) ([]string, error) {
+	s := &server{Places: PlacesAt(root)}
+	if !hasPostfix() || !atomicfile.Exists(filepath.Join(s.Postfix, "main.cf")) {
+		return nil, nil
+	}
+	values, err := s.values(ctx, "local_login_sender_maps")
+	if err != nil {
+		return nil, err
+	}
+	s.senderMaps = values["local_login_sender_maps"]
+	grants, _ := s.readGrants(ctx, noUser+" "+user)
+	if slices.Equal(grants[user], grants[noUser]) {
+		return nil, nil
+	}
+	return grants[user], nil
+}
+
 // grantsChanged reports whether the administrator's tables have changed since they were applied.
 func (s *server) grantsChanged(ctx context.Context) bool {
 	applied, _ := atomicfile.ReadText(s.Table("grants"))

@@ -2,6 +2,7 @@ package lifecycle
 
 import (
 	"context"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -9,6 +10,7 @@ import (
 
 	"iwx/lib/local"
 	"iwx/lib/mail"
+	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/site/crontab"
@@ -47,7 +49,35 @@ func PlanHandover(ctx context.Context, server *local.Server, before, after state
 	}
 	h := newHandover(before, after, holdings, directory.Addresses)
 	h.Steps = append(h.Steps, grantSteps(rehearsal.EndedGrants)...)
+	if err := h.planPostfixGrants(ctx, server.Root); err != nil {
+		return nil, err
+	}
 	return h, nil
+}
+
+// planPostfixGrants names the grants in main.cf that let an account send as a domain that it gives up. That table is the
+// administrator's, so iwx does not change it.
+func (h *Handover) planPostfixGrants(ctx context.Context, root string) error {
+	lost := map[string][]string{}
+	for _, held := range h.Moved {
+		if h.changesHands(held.Domain) {
+			user := h.before.Of(held.Domain).User
+			lost[user] = lists.AppendNew(lost[user], held.Domain)
+		}
+	}
+	for _, user := range slices.Sorted(maps.Keys(lost)) {
+		granted, err := mailserver.GrantedInPostfix(ctx, root, user)
+		if err != nil {
+			return err
+		}
+		for _, domain := range lost[user] {
+			if slices.Contains(granted, domain) || slices.Contains(granted, "*") {
+				h.Steps.Warn("keep", "grant", domain,
+					"still lets account %s send as it; remove that from local_login_sender_maps in main.cf on all servers", user)
+			}
+		}
+	}
+	return nil
 }
 
 func newHandover(before, after state.Owners, holdings []state.Holding, addresses []mail.Address) *Handover {
