@@ -172,5 +172,6 @@ func sweepMember(paths host.Paths) error {
 	if !paths.Sandboxed() {
 		firewall.DeleteTables(context.Background())
 	}
-	return errors.Join(sftp.RemoveKeys(paths.Root), vhost.Forget(paths.Root), os.RemoveAll(paths.Replaced), os.RemoveAll(paths.Execs))
+	return errors.Join(sftp.RemoveKeys(paths.Root), vhost.Forget(paths.Root), os.RemoveAll(paths.Replaced), os.RemoveAll(paths.Execs),
+		atomicfile.Remove(paths.MailNodes))
 }

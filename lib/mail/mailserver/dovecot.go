@@ -19,6 +19,7 @@ type Places struct {
 	Rspamd    string // "/etc/rspamd"
 	Counts    string // "/var/lib/rspamd/iwx", see policy.lua
 	Queue     string // "/var/spool/postfix"
+	NodeList  string // see host.Paths.MailNodes
 	Mailboxes string
 	Hostname  string // Postfix's myhostname
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"iwx/lib/mail"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
@@ -120,7 +121,7 @@ func (p Places) readHeads(ctx context.Context, ids []string) (map[string]queuedH
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	trusted, err := p.postconf(ctx, "-h", "mynetworks")
+	trusted, err := p.clusterNetworks(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -150,9 +151,20 @@ func (p Places) readHeads(ctx context.Context, ids []string) (map[string]queuedH
 	return heads, ctx.Err()
 }
 
+// clusterNetworks returns the servers that can have passed mail on to this one. A former manager no longer trusts the
+// nodes, but its queue may still hold their deferred mail.
+func (p Places) clusterNetworks(ctx context.Context) (string, error) {
+	mynetworks, err := p.postconf(ctx, "-h", "mynetworks")
+	if err != nil {
+		return "", err
+	}
+	nodes, _ := atomicfile.ReadText(p.NodeList) // A server that has never been the manager has no such file.
+	return mynetworks + " " + nodes, nil
+}
+
 // trustedFor returns the networks from which a message can have come out of the cluster. text is what postcat prints,
 // from its first line on. Apart from spam, the filter holds only the cluster's own mail. Such a message can only have
-// come from a node, even if this server is no longer the manager or that node is gone.
+// come from a node, even if that node is gone.
 func trustedFor(text, mynetworks string) string {
 	banner, head, _ := strings.Cut(text, "\n")
 	const header = "\nX-Iwx-Hold: "

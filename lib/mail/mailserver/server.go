@@ -109,7 +109,10 @@ func hasPostfix() bool {
 // PlacesAt returns where the files below a root directory are, except those that only Postfix can name.
 func PlacesAt(root string) Places {
 	at := func(path string) string { return filepath.Join(root, path) }
-	return Places{Etc: at("/etc"), Dovecot: at("/etc/dovecot"), Postfix: at("/etc/postfix"), Rspamd: at("/etc/rspamd"), Counts: at("/var/lib/rspamd/iwx"), Mailboxes: at(Mailboxes)}
+	return Places{
+		Etc: at("/etc"), Dovecot: at("/etc/dovecot"), Postfix: at("/etc/postfix"), Rspamd: at("/etc/rspamd"),
+		Counts: at("/var/lib/rspamd/iwx"), NodeList: host.At(root).MailNodes, Mailboxes: at(Mailboxes),
+	}
 }
 
 func (p Places) postconf(ctx context.Context, args ...string) (string, error) {

@@ -2,6 +2,8 @@ package mailserver
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -101,6 +103,35 @@ func TestOwnerOnFormerManager(t *testing.T) {
 		text := "*** ENVELOPE RECORDS " + c.queue + "/4B2 ***\nsender: info@shop.example\n" + c.head
 		if got := parseHead(text, trustedFor(text, "127.0.0.0/8")).owner; got != c.want {
 			t.Errorf("got %q, want %q:\n%s", got, c.want, text)
+		}
+	}
+}
+
+// TestDeferredOnFormerManager: deferred mail from a node keeps its owner once mynetworks no longer has that node.
+func TestDeferredOnFormerManager(t *testing.T) {
+	if !hasPostfix() {
+		t.Skip("Postfix is not installed")
+	}
+	places := PlacesAt(t.TempDir())
+	for path, text := range map[string]string{places.Postfix + "/main.cf": "mynetworks = 127.0.0.1/32\n", places.NodeList: "192.0.2.11/32\n"} {
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := places.backdate(); err != nil {
+		t.Fatal(err)
+	}
+	trusted, err := places.clusterNetworks(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for client, want := range map[string]string{"192.0.2.11": "20000", "192.0.2.99": ""} {
+		head := "Received: from node (unknown [" + client + "])\n\tby mgr (Postfix)\nReceived: by web1 (Postfix, from userid 20000)\n"
+		if got := parseHead(head, trusted).owner; got != want {
+			t.Errorf("from %s: got owner %q, want %q", client, got, want)
 		}
 	}
 }

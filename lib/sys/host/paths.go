@@ -29,6 +29,7 @@ type Paths struct {
 	Failover     string // 0600, on the standby: the decision for an automatic failover, until that has finished
 	Witnessed    string // on the witness: exists once the standby has begun a failover
 	Replica      string // how MariaDB got its data, if this server is or was the standby
+	MailNodes    string // the nodes whose mail this server accepted when it was last the manager
 	Received     string // on the standby: how far its replica has followed the primary
 	StandbyKey   string // 0600, on the standby: opens backups, package standby
 	Run          string // 0700, gone after a boot
@@ -106,6 +107,7 @@ func At(root string) Paths {
 		DiskUsage:    at("var/lib/iwx/disk.json"),
 		Witnessed:    at("var/lib/iwx/failover.begun"),
 		Replica:      at("var/lib/iwx/replica.json"),
+		MailNodes:    at("var/lib/iwx/mail-nodes"),
 		Received:     at("var/lib/iwx/received.json"),
 		Failover:     at("var/lib/iwx/failover.json"),
 		StandbyKey:   at("var/lib/iwx/standby.key"),
