@@ -51,9 +51,11 @@ type run struct {
 
 	// These are only set for a web application, see trial.
 	admitted bool  // its trial is over, and it takes visitors
+	accepted bool  // it has also passed, so it is the working release
 	port     int   // where it listens, once it is admitted
 	failure  error // why it was ended instead
 
+	failing   string // the notice that it serves without having passed; see admit
 	keptFor   string // the notice that its successor has failed to start; see failStart
 	displaced bool   // the site's files have been exchanged since it started
 
@@ -247,7 +249,7 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 	}
 	var t *trial
 	if port != nil {
-		t = &trial{svc: of, run: r, domain: site.Domain, port: port.Number, lastLine: lastLine}
+		t = &trial{svc: of, run: r, service: svc.Name, domain: site.Domain, port: port.Number, lastLine: lastLine}
 		done, err := s.holdVisitors(t, c)
 		if err != nil {
 			return err

@@ -113,6 +113,7 @@ func (s *Supervisor) Open() (err error) {
 	}
 	s.releaseSockets()
 	s.locked("stop leftovers", s.stopLeftovers)
+	s.locked("schedule web applications", s.scheduleUnrecorded)
 	return nil
 }
 
@@ -170,6 +171,8 @@ func (s *Supervisor) load(domain string, inherited map[string]*os.File) (renewed
 		}
 		if changed || svc.run == nil || svc.run.keptFor != "" { // A release that has failed may have been repaired since.
 			s.replace(svc)
+		} else {
+			s.repeatVerdict(svc) // Another change of the site has cleared its notices.
 		}
 	}
 	return renewed, nil

@@ -1,6 +1,7 @@
 package supervisor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +17,8 @@ import (
 
 // Each run of a web application begins with a trial, in which it has to answer a request for the site's front page. While
 // a working release is serving, the new one gets no visitors until it has passed. A release that fails but keeps running
-// serves only if there is no other, since its other pages may well work.
+// serves only if no working one does, since its other pages may well work. It is not accepted, though: its successor is
+// still compared with the last release that has passed.
 
 const (
 	trialLimit   = 30 * time.Second // for a web application to open its port and answer
@@ -32,6 +34,7 @@ const errorPage = ".status"
 type trial struct {
 	svc       *service
 	run       *run
+	service   string // the name of svc, for use without the lock
 	domain    string
 	port      int
 	admission *os.File      // a byte lets the relay take visitors; nil if it does so at once
@@ -69,6 +72,9 @@ func (r *run) serves() bool { return r != nil && r.process != nil && r.ended.IsZ
 // try conducts a trial, and then keeps the notice about a failing release up to date. running ends with the run.
 func (s *Supervisor) try(running context.Context, t *trial) {
 	status, listens, failure := s.examine(running, t)
+	if _, recorded := s.AcceptedStatus(t.service); !recorded && status != 0 {
+		failure = nil // This release was serving before releases were tried, so it is the working one whatever it answers.
+	}
 	healthy := failure == nil && passes(status, 0)
 	var serves bool
 	s.locked("start a web application", func() {
@@ -77,7 +83,7 @@ func (s *Supervisor) try(running context.Context, t *trial) {
 		case svc.run != t.run || running.Err() != nil:
 		case !listens:
 			s.failStart(svc, trialLimit, failure)
-		case failure != nil && s.canKeepPrevious(svc):
+		case failure != nil && s.canKeepPrevious(svc) && (svc.previous.accepted || status == 0):
 			s.failStart(svc, retryAfter, failure)
 		default:
 			serves = true
@@ -123,23 +129,42 @@ func (s *Supervisor) examine(running context.Context, t *trial) (status int, lis
 // workingStatus returns the status of the working release's front page, or 0 if there has been none. It asks again if that
 // release is running: when the database is down, both fail alike.
 func (s *Supervisor) workingStatus(ctx context.Context, t *trial) int {
-	var port, remembered int
+	var previous *run
 	s.locked("find the working release", func() {
-		remembered = s.ProgramState(t.domain, t.svc.Name).Status
 		if t.svc.previous.serves() {
-			port = t.svc.previous.port
+			previous = t.svc.previous
 		}
 	})
-	if port == 0 {
-		return remembered
+	working, _ := s.AcceptedStatus(t.service)
+	if previous == nil {
+		return working
 	}
 	ctx, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()
-	status, err := sandbox.FrontPage(ctx, port, t.domain)
+	status, err := sandbox.FrontPage(ctx, previous.port, t.domain)
 	if err != nil {
-		return remembered
+		return working
 	}
-	return status
+	s.locked("find the working release", func() {
+		if passes(status, 0) { // It may have recovered since watchErrors last asked.
+			s.markWorking(t, previous, status)
+		}
+		if previous.accepted {
+			working = status
+		}
+	})
+	return working
+}
+
+// markWorking makes a run the working release, whose front page has that status. The caller holds the lock.
+func (s *Supervisor) markWorking(t *trial, r *run, status int) {
+	r.accepted, r.failing = true, ""
+	if s.services[t.service] != t.svc { // It has been deleted meanwhile.
+		return
+	}
+	if err := s.PutAcceptedStatus(t.service, status); err != nil {
+		s.Log.Warn("cannot record the working release", "site", t.domain, "error", err)
+	}
 }
 
 // fault describes a bad answer, or with 0 the lack of one.
@@ -162,12 +187,13 @@ func (s *Supervisor) admit(t *trial, status int, failure error) {
 		_, _ = t.admission.Write([]byte{1}) // If the relay has exited, that is reported next.
 	}
 	s.end(svc, svc.previous)
-	s.record(svc, func(state *unit.ProgramState) { state.Status = status })
 	s.ClearNotice(unit.OfProgram+svc.Own.Name+errorPage, t.domain)
 	if failure == nil {
+		s.markWorking(t, t.run, status)
 		s.ClearNotice(unit.NotStarted, t.domain)
 	} else {
-		s.note(unit.NotStarted, t.domain, exitText(svc, "is failing", failure))
+		t.run.failing = exitText(svc, "is failing", failure)
+		s.note(unit.NotStarted, t.domain, t.run.failing)
 	}
 	s.MarkRun(svc.Name, false)
 }
@@ -191,7 +217,7 @@ func (s *Supervisor) watchErrors(running context.Context, t *trial, failedTrial 
 			case recovered:
 				done = true
 				s.ClearNotice(kind, t.domain)
-				s.record(t.svc, func(state *unit.ProgramState) { state.Status = status })
+				s.markWorking(t, t.run, status)
 			default: // The next round retries.
 				_ = s.Note(unit.Notice{Kind: kind, Domain: t.domain, Text: exitText(t.svc, "is failing", failure)})
 			}
@@ -222,6 +248,28 @@ func (s *Supervisor) failStart(svc *service, pause time.Duration, err error) {
 	old.keptFor = exitText(svc, "failed to start", err) + "; the previous release is still serving"
 	s.note(unit.NotStarted, svc.site.Domain, old.keptFor)
 	s.MarkRun(svc.Name, false)
+}
+
+// repeatVerdict restores the notice that the current release of a running web application has not been accepted. The caller
+// holds the lock.
+func (s *Supervisor) repeatVerdict(svc *service) {
+	text := cmp.Or(svc.run.keptFor, svc.run.failing)
+	if text != "" && s.Noted(unit.NotStarted, svc.site.Domain, time.Minute) == "" {
+		_ = s.Note(unit.Notice{Kind: unit.NotStarted, Domain: svc.site.Domain, Text: text}) // stopWhen retries.
+	}
+}
+
+// scheduleUnrecorded starts the web applications that an earlier version has set up, so that their present release becomes the
+// working one before anybody deploys another. The caller holds the lock.
+func (s *Supervisor) scheduleUnrecorded() {
+	for _, svc := range s.services {
+		if !svc.isApplication() {
+			continue
+		}
+		if _, recorded := s.AcceptedStatus(svc.Name); !recorded {
+			s.schedule(svc)
+		}
+	}
 }
 
 // schedule has a web application that is not running start without waiting for a visitor. The caller holds the lock.

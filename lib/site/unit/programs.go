@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"iwx/lib/site"
@@ -17,7 +18,7 @@ type ProgramState struct {
 	Running bool      `json:"running,omitempty"`
 	Result  string    `json:"result,omitempty"` // how it last ended; "" if it never has
 	Ended   time.Time `json:"ended,omitzero"`
-	Status  int       `json:"status,omitempty"` // of the front page of the last release that served visitors; 0 if unknown
+	Status  int       `json:"status,omitempty"` // see AcceptedStatus; only ProgramStates sets it
 }
 
 // ProgramsService is the service of a server's channel that takes a domain, and answers with its ProgramStates.
@@ -60,6 +61,7 @@ func (u Units) ProgramStates(domain string) (states []ProgramState) {
 		var state ProgramState
 		if atomicfile.ReadJSON(path, &state) == nil {
 			state.Running = state.Running && supervised
+			state.Status, _ = u.AcceptedStatus(strings.TrimSuffix(filepath.Base(path), ".json"))
 			states = append(states, state)
 		}
 	}

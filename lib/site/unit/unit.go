@@ -239,6 +239,9 @@ func (u Units) Put(ctx context.Context, specs []site.Spec) (leftovers bool, err 
 			return false, fault.Errorf("site %s: %w", spec.Domain, err)
 		}
 		stored, _ := u.Read(spec.Domain) // a damaged one is replaced
+		if err := u.trackApplication(spec, stored); err != nil {
+			return false, fault.Errorf("site %s: %w", spec.Domain, err)
+		}
 		if want == nil {
 			_, err := os.Lstat(u.File(spec.Domain))
 			leftovers = leftovers || err == nil
