@@ -36,6 +36,7 @@ type Change struct {
 	NewDatabases []*site.Database // Commit finds them
 	databases    databaseChange
 	zoneNotes    []string
+	mayExpose    map[string]bool // by domain; see MayExpose
 }
 
 // Content fills the sites of a change before they are served. If the change fails, new homes and databases are
@@ -95,13 +96,16 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 		e.Notef("%s", note)
 	}
 	e.warnIfStopped(ctx)
-	e.WarnAll(slices.Concat(ch.Warnings, warnings, sessionWarnings))
+	e.WarnAll(slices.Concat(ch.Warnings, warnings, sessionWarnings, e.exposureWarnings(ch, before)))
 	return op, errors.Join(e.dropRemoved(ctx, drops), e.applier.pruneCertificates(ctx))
 }
 
 // Check makes the checks of Commit, and returns its warnings. The change cannot be committed afterwards.
 func (e *Editor) Check(ctx context.Context, ch *Change) (warnings []string, err error) {
-	_, warnings, err = e.prepare(ctx, ch)
+	before, warnings, err := e.prepare(ctx, ch)
+	if err == nil {
+		warnings = append(warnings, e.exposureWarnings(ch, before)...)
+	}
 	return append(ch.Warnings, warnings...), err
 }
 
@@ -121,10 +125,13 @@ func (e *Editor) prepare(ctx context.Context, ch *Change) (before map[string]*st
 	return before, warnings, err
 }
 
-// check fails if a DNS zone of the changed sites cannot be served, or a server lacks software that they need.
-// It returns warnings for lacks that do not stop the change. before has the sites before the change, by
+// check fails if a DNS zone of the changed sites cannot be served, a server lacks software that they need, or they would
+// expose something. It returns warnings for lacks that do not stop the change. before has the sites before the change, by
 // domain.
 func (e *Editor) check(ctx context.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
+	if err := e.checkExposure(ch, before); err != nil {
+		return nil, err
+	}
 	newZones, elsewhere, err := e.checkZones(ctx, ch, before)
 	if err != nil {
 		return nil, err

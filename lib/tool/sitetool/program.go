@@ -29,10 +29,10 @@ type programArgs struct {
 }
 
 // edit changes the site's programs.
-func (a *programArgs) edit(c *cli.Context, server *local.Server, done string, change func(*site.Site) error) error {
-	return cascade.Edit(c, server, a.Domain, done+" program "+a.Name+" of", a.Flags, func(_ *plan.Plan, s *site.Site) error {
+func (a *programArgs) edit(c *cli.Context, server *local.Server, done string, change func(*plan.Plan, *site.Site) error) error {
+	return cascade.Edit(c, server, a.Domain, done+" program "+a.Name+" of", a.Flags, func(p *plan.Plan, s *site.Site) error {
 		s.Programs = slices.Clone(s.Programs)
-		if err := change(s); err != nil {
+		if err := change(p, s); err != nil {
 			return err
 		}
 		if why, hint := sitecheck.WorkersWait(server, &site.Spec{Site: *s}); why != "" {
@@ -79,14 +79,14 @@ type programStopVerb struct{ programArgs }
 
 // Run stops the program. It does not wait for its last job or request.
 func (v *programStopVerb) Run(c *cli.Context, server *local.Server) error {
-	return v.edit(c, server, "stopped", func(s *site.Site) error { return v.setStopped(s, true) })
+	return v.edit(c, server, "stopped", func(_ *plan.Plan, s *site.Site) error { return v.setStopped(s, true) })
 }
 
 type programStartVerb struct{ programArgs }
 
 // Run starts the program. Repeating it is no error.
 func (v *programStartVerb) Run(c *cli.Context, server *local.Server) error {
-	err := v.edit(c, server, "enabled", func(s *site.Site) error { return v.setStopped(s, false) })
+	err := v.edit(c, server, "enabled", func(_ *plan.Plan, s *site.Site) error { return v.setStopped(s, false) })
 	if err != nil {
 		return err
 	}
@@ -100,18 +100,13 @@ type programDeleteVerb struct {
 
 // Run removes the program, and leaves its files alone.
 func (v *programDeleteVerb) Run(c *cli.Context, server *local.Server) error {
-	return v.edit(c, server, "deleted", func(s *site.Site) error {
+	return v.edit(c, server, "deleted", func(p *plan.Plan, s *site.Site) error {
 		i, err := v.index(s)
 		if err != nil {
 			return err
 		}
-		p := s.Programs[i]
-		if p.Web && !v.Publish && sitecheck.Publishes(server.Root, s, &p) {
-			return fault.Hint(fault.New(fault.Failed, "without %s, visitors could download its files in %s", p, s.DocumentRoot()),
-				"to take it offline: iwx-site program stop %s %s\nto serve that directory anyway, add --publish", s.Domain, p.Name)
-		}
-		if p.Web {
-			c.Warnf("without a web application, visitors can download the files in %s", s.DocumentRoot())
+		if v.Publish {
+			p.Change.MayExpose(s.Domain)
 		}
 		s.Programs = slices.Delete(s.Programs, i, i+1)
 		return nil

@@ -7,7 +7,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
-	"iwx/lib/ops/sites/render"
+	"iwx/lib/ops/sites/plan"
 	"iwx/lib/ops/sites/sitecheck"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
@@ -40,9 +40,10 @@ func (v *programSetVerb) Run(c *cli.Context, server *local.Server) error {
 		return fault.Hint(fault.New(fault.Usage, "%.100q is not the name of a program; the command does not go through a shell", v.Command[0]),
 			"pass each argument separately, and set variables with --env-file or env: -- env NODE_ENV=production npm start")
 	}
-	err := v.edit(c, server, "set", func(s *site.Site) error {
-		before := *s
-		before.Programs = slices.Clone(s.Programs)
+	err := v.edit(c, server, "set", func(p *plan.Plan, s *site.Site) error {
+		if v.IgnoreHtaccess {
+			p.Change.MayExpose(s.Domain)
+		}
 		if err := v.put(c, s); err != nil {
 			return err
 		}
@@ -52,10 +53,7 @@ func (v *programSetVerb) Run(c *cli.Context, server *local.Server) error {
 		if application := s.WebApplication(); application == nil || application.Name != v.Name {
 			return nil
 		}
-		if err := checkStatic(c, server, s); err != nil {
-			return err
-		}
-		return v.checkRules(c, server, &before, s)
+		return checkStatic(c, server, s)
 	})
 	if err != nil {
 		return err
@@ -147,21 +145,5 @@ func checkStatic(c *cli.Context, server *local.Server, s *site.Site) error {
 			c.Warnf("%s", fault.Message(err))
 		}
 	}
-	return nil
-}
-
-// checkRules fails if the change would open what .htaccess has protected until now. Rules that had no effect before
-// only get a warning.
-func (v *programSetVerb) checkRules(c *cli.Context, server *local.Server, before, after *site.Site) error {
-	rules := sitecheck.Bypassed(server.Root, after)
-	if rules == nil {
-		return nil
-	}
-	readHtaccess := before.HasOwnApache() || before.ServesFiles() && render.Syntax(server) == "apache"
-	if readHtaccess && !v.IgnoreHtaccess {
-		return fault.Hint(fault.New(fault.Failed, "site %s: %s", after.Domain, sitecheck.DescribeBypassed(rules)),
-			"%s\nto do without them, add --ignore-htaccess", sitecheck.BypassedHint)
-	}
-	c.Warnf("%s", sitecheck.DescribeBypassed(rules))
 	return nil
 }

@@ -44,6 +44,11 @@ type Account struct {
 	moved []string     // the aliases that pass from one of them to another
 }
 
+// bringsFiles reports whether a directory of the user is replaced with the one that belongs to the description.
+func (a *Account) bringsFiles(dir string) bool {
+	return a.Op == reconcile.Rollback || a.HasFile != nil && a.HasFile(dir)
+}
+
 // At puts the file and a field in front of each error, if the description is from a file. field may be "".
 func (a *Account) At(field string, err error) error {
 	if joined, is := err.(interface{ Unwrap() []error }); is {
@@ -245,6 +250,9 @@ func (p *Plan) provide(s *site.Site, described archive.Site, had *archive.Site) 
 func (p *Plan) putIfChanged(a *Account, s site.Site, row *state.SiteRow) error {
 	if row == nil {
 		return p.Put(s)
+	}
+	if a.bringsFiles(row.RelativeRoot()) && a.bringsFiles(s.RelativeRoot()) {
+		p.Change.MayExpose(s.Domain) // Its settings and its files return to a state that they have had together.
 	}
 	spec := site.Spec{Site: s, VHost: row.VHost, Pool: row.Pool}
 	switch {

@@ -1,11 +1,11 @@
 package sitecheck
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"iwx/lib/condition"
@@ -74,17 +74,19 @@ func CheckStatic(root string, s *site.Site, static site.Static) error {
 	return nil
 }
 
-// Publishes reports whether visitors could download a web application's directory or variables if its site served files.
-func Publishes(root string, s *site.Site, application *site.Program) bool {
-	docroot, err := realDocroot(root, s)
-	if err != nil {
-		return application.Directory == ""
-	}
+// Publishes reports whether visitors could download the directory or the variables of the web application of before, if the
+// web server served the document root of after.
+func Publishes(root string, before, after *site.Site) bool {
+	application := before.WebApplication()
+	docroot, missing := realDocroot(root, after)
 	isPublic := func(name string) bool {
-		resolved, err := realDirectory(root, s, name)
+		if missing != nil { // It may come back.
+			return host.Within(name, after.RelativeRoot())
+		}
+		resolved, err := realDirectory(root, after, name)
 		return err == nil && host.Within(resolved, docroot)
 	}
-	return application.Directory == "" || slices.ContainsFunc([]string{application.Directory, application.EnvFile}, isPublic)
+	return isPublic(cmp.Or(application.Directory, before.RelativeRoot())) || application.EnvFile != "" && isPublic(application.EnvFile)
 }
 
 // realDirectory resolves the links in a path that is relative to a site's directory.
