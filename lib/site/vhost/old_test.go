@@ -67,3 +67,18 @@ func TestWhatCountsAsTransfer(t *testing.T) {
 		}
 	}
 }
+
+func TestSlotLimits(t *testing.T) {
+	const text = `
+<IfModule mpm_event_module>
+	ServerLimit 64
+	MaxRequestWorkers 400
+</IfModule>
+MaxRequestWorkers 150
+`
+	for prefork, want := range map[bool][]int{false: {64}, true: {150}} {
+		if got := slotLimits([]byte(text), prefork); !slices.Equal(got, want) {
+			t.Errorf("prefork %t: got %v, want %v", prefork, got, want)
+		}
+	}
+}

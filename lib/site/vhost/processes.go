@@ -137,13 +137,34 @@ func tcpInode(link string) (inode uint32, isTCP bool) {
 	return uint32(parsed), err == nil && bytes.HasPrefix(protocol, []byte("TCP"))
 }
 
-var serverLimit = input.Pattern(`(?im)^\s*ServerLimit\s+(\d+)`)
+var (
+	serverLimit  = input.Pattern(`(?im)^\s*ServerLimit\s+(\d+)`)
+	preforkLimit = input.Pattern(`(?im)^\s*(?:ServerLimit|MaxRequestWorkers|MaxClients)\s+(\d+)`)
+	forThreads   = input.Pattern(`(?ims)^\s*<IfModule\s+(?:mpm_)?(?:event|worker)(?:_module|\.c)>.*?</IfModule>`)
+)
+
+// slotLimits returns the limits that a file of Apache sets on its processes. With the prefork MPM, a process is one worker,
+// and old ones count against MaxRequestWorkers too.
+func slotLimits(text []byte, prefork bool) (limits []int) {
+	pattern := serverLimit()
+	if prefork {
+		pattern = preforkLimit()
+		text = forThreads().ReplaceAll(text, nil)
+	}
+	for _, found := range pattern.FindAllSubmatch(text, -1) {
+		limit, _ := strconv.Atoi(string(found[1]))
+		limits = append(limits, limit)
+	}
+	return limits
+}
 
 // slots returns how many workers, old and current, the Apache with that main process can have. That is its ServerLimit,
 // which only a restart changes. So a higher value than the default counts only if its file is older than the process.
 func (s *Server) slots(main int) int {
+	mapped, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", main)) // If it has ended, the number does not matter.
+	prefork := bytes.Contains(mapped, []byte("mod_mpm_prefork"))
 	standard := 16
-	if mapped, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", main)); bytes.Contains(mapped, []byte("mod_mpm_prefork")) {
+	if prefork {
 		standard = 256
 	}
 	existing, err := s.Existing()
@@ -153,8 +174,7 @@ func (s *Server) slots(main int) int {
 	lowest := 0
 	for _, file := range existing.Files() {
 		text, _ := os.ReadFile(file) // It has just been read.
-		for _, found := range serverLimit().FindAllSubmatch(text, -1) {
-			limit, _ := strconv.Atoi(string(found[1]))
+		for _, limit := range slotLimits(text, prefork) {
 			if changedSinceStart(file, main) {
 				limit = min(limit, standard)
 			}
