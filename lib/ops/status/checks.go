@@ -12,6 +12,7 @@ import (
 	"iwx/lib/ops/node/maintenance"
 	"iwx/lib/ops/queue/catchup"
 	"iwx/lib/ops/queue/stale"
+	"iwx/lib/ops/setup/feature"
 	"iwx/lib/ops/sites/certstatus"
 	"iwx/lib/ops/sites/sitehost"
 )
@@ -34,6 +35,7 @@ func (r *inspection) commonChecks() []check {
 		infallible(r.addHeld),
 		infallible(r.reportBackup),
 		r.reportFiles,
+		r.ask(feature.WorkersConditions),
 		r.reportAlerts,
 		r.readCluster, // The later checks use the profile and the nodes that this one reads.
 		infallible(r.reportExports),

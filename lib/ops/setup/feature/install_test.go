@@ -125,7 +125,15 @@ func TestInstallOnDebian(t *testing.T) {
 	s.write("etc/apache2/conf-enabled/iwx-workers.conf", former+"# edited\n")
 	s.install("", "apache")
 	s.write("etc/apache2/conf-enabled/iwx-workers.conf", former)
+	advice := func() int {
+		list, _ := WorkersConditions(t.Context(), &local.Server{Paths: host.At(s.root)})
+		return len(list)
+	}
+	before := advice()
 	s.install("restart apache2\n", "apache")
+	if after := advice(); before != 1 || after != 0 {
+		t.Errorf("the status has %d notes before the restart, and %d after it", before, after)
+	}
 	if s.read("etc/apache2/conf-enabled/iwx-workers.conf") != workers {
 		t.Error("Apache has no room for old processes")
 	}

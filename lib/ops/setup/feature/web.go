@@ -2,6 +2,7 @@ package feature
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -9,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/condition"
+	"iwx/lib/local"
 	"iwx/lib/ops/setup/installer"
 	"iwx/lib/site/webmodule"
 	"iwx/lib/sys/atomicfile"
@@ -71,34 +74,55 @@ const slotsLine = "\tServerLimit 64\n"
 
 var workersLimit = input.Pattern(`(?im)^\s*(?:MaxRequestWorkers|MaxClients|ServerLimit|ThreadsPerChild)\s+(\d+)`)
 
+// hasFormerWorkers reports whether a server has the text of workers that an earlier version wrote.
+func hasFormerWorkers(root string, web host.WebServer) bool {
+	written, _ := os.ReadFile(filepath.Join("/", root, web.Tuning)) // Apache reports an unreadable one
+	return string(written) == strings.Replace(workers, slotsLine, "", 1)
+}
+
+// hasOwnLimits reports whether the administrator has changed Apache's limits in another file than that of workers.
+func hasOwnLimits(root string, web host.WebServer) bool {
+	files, _ := filepath.Glob(filepath.Join("/", root, web.Base, "*-enabled/*.conf")) // the pattern is valid
+	for _, file := range append(files, filepath.Join("/", root, web.Config)) {
+		if file == filepath.Join("/", root, web.Tuning) {
+			continue
+		}
+		text, _ := os.ReadFile(file) // Apache reports an unreadable one
+		for _, found := range workersLimit().FindAllStringSubmatch(string(text), -1) {
+			if stock := []string{"150", "25"}; !slices.Contains(stock, found[1]) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// WorkersConditions gives the command that raises ServerLimit on a server that an earlier version has set up. An upgrade
+// does not run it, because it restarts Apache.
+func WorkersConditions(_ context.Context, server *local.Server) ([]condition.Condition, error) {
+	web := host.FamilyOf(server.Root).Web[0]
+	if web.Tuning == "" || !hasFormerWorkers(server.Root, web) || hasOwnLimits(server.Root, web) {
+		return nil, nil
+	}
+	return []condition.Condition{{
+		Kind: condition.KindReload, State: "little room", Advice: true,
+		Detail: web.Name + " has room for few old processes, so changes can wait behind long connections; " +
+			"to raise its ServerLimit and restart it: iwx-cluster-setup enable web",
+	}}, nil
+}
+
 // workersStep writes workers, unless the administrator has changed the limits.
 func (i *Installer) workersStep(web host.WebServer) installer.Step {
 	return installer.Step{
 		Needed: func() (string, error) {
-			if web.Tuning == "" {
-				return "", nil
-			}
-			written, _ := os.ReadFile(i.path(web.Tuning)) // Apache reports an unreadable one
-			isFormer := string(written) == strings.Replace(workers, slotsLine, "", 1)
-			if !isFormer && !atomicfile.IsMissing(i.path(web.Tuning)) {
-				return "", nil
-			}
-			files, _ := filepath.Glob(i.path(web.Base + "/*-enabled/*.conf")) // the pattern is valid
-			for _, file := range append(files, i.path(web.Config)) {
-				if file == i.path(web.Tuning) {
-					continue
-				}
-				text, _ := os.ReadFile(file) // Apache reports an unreadable one
-				for _, found := range workersLimit().FindAllStringSubmatch(string(text), -1) {
-					if stock := []string{"150", "25"}; !slices.Contains(stock, found[1]) {
-						return "", nil
-					}
-				}
-			}
-			if isFormer {
+			switch {
+			case web.Tuning == "" || hasOwnLimits(i.paths.Root, web):
+			case hasFormerWorkers(i.paths.Root, web):
 				return "give " + web.Name + " room for more old processes, and restart it: " + web.Tuning, nil
+			case atomicfile.IsMissing(i.path(web.Tuning)):
+				return "allow " + web.Name + " 400 concurrent requests: " + web.Tuning, nil
 			}
-			return "allow " + web.Name + " 400 concurrent requests: " + web.Tuning, nil
+			return "", nil
 		},
 		Do: func() error {
 			if err := i.needsRestart(web.Name); err != nil {
