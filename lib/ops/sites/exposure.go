@@ -14,12 +14,25 @@ import (
 // both here, whichever command has planned it.
 
 // MayExpose lets the change disable the access rules of a site, or publish the files of its web application, with only a
-// warning. That is for an administrator who has asked for it, and for settings that are restored together with their files.
+// warning. That is for an administrator who has asked for it.
 func (ch *Change) MayExpose(domain string) {
 	if ch.mayExpose == nil {
 		ch.mayExpose = map[string]bool{}
 	}
 	ch.mayExpose[domain] = true
+}
+
+// ExchangeFiles declares that a change gives a site the files of source, which describes it as it was in an archive or a
+// snapshot. The present files then say nothing about what the change exposes. It fails if a web application has kept the new
+// files private, and the site would serve them.
+func (e *Editor) ExchangeFiles(ch *Change, source, after *site.Site) error {
+	ch.MayExpose(after.Domain)
+	if after.Suspended || !sitecheck.Publishes(e.Root, source, after) {
+		return nil
+	}
+	return fault.Hint(publishingError(source, after),
+		"set the application first: iwx-site program set %[1]s %[2]s --web -- COMMAND\n"+
+			"or keep the site offline until you have checked its files: iwx-site suspend %[1]s", after.Domain, source.WebApplication().Name)
 }
 
 // checkExposure fails if a change would show visitors what they could not get until now. before has the sites before the
@@ -58,14 +71,17 @@ func (e *Editor) checkRulesHold(before, after *site.Site) error {
 
 // checkFilesStayPrivate fails if the web server would serve the files of a web application that is removed.
 func (e *Editor) checkFilesStayPrivate(before, after *site.Site) error {
-	if !before.HasWebApplication() || !after.ServesFiles() || !sitecheck.Publishes(e.Root, before, after) {
+	if !sitecheck.Publishes(e.Root, before, after) {
 		return nil
 	}
-	application := before.WebApplication()
-	return fault.Hint(fault.New(fault.Failed, "site %s: without %s, visitors could download its files in %s",
-		after.Domain, application, after.DocumentRoot()),
+	return fault.Hint(publishingError(before, after),
 		"to take it offline: iwx-site program stop %[1]s %[2]s\n"+
-			"to serve that directory anyway: iwx-site program delete %[1]s %[2]s --publish", after.Domain, application.Name)
+			"to serve that directory anyway: iwx-site program delete %[1]s %[2]s --publish", after.Domain, before.WebApplication().Name)
+}
+
+func publishingError(before, after *site.Site) error {
+	return fault.New(fault.Failed, "site %s: without %s, visitors could download its files in %s",
+		after.Domain, before.WebApplication(), after.DocumentRoot())
 }
 
 // exposureWarnings names what the web applications of a change leave unprotected. It looks at the sites' present files, so

@@ -44,9 +44,19 @@ type Account struct {
 	moved []string     // the aliases that pass from one of them to another
 }
 
-// bringsFiles reports whether a directory of the user is replaced with the one that belongs to the description.
-func (a *Account) bringsFiles(dir string) bool {
-	return a.Op == reconcile.Rollback || a.HasFile != nil && a.HasFile(dir)
+// sourceOfFiles returns a site with the programs and the document root that it has in the description, if its files are
+// replaced with those that come from there. Otherwise it returns nil.
+func (a *Account) sourceOfFiles(s *site.Site) *site.Site {
+	described := a.Want.Site(s.Domain)
+	if described == nil {
+		return nil
+	}
+	source := *s
+	source.Programs, source.Docroot = described.Programs, described.Docroot
+	if a.Op == reconcile.Rollback || a.HasFile != nil && a.HasFile(source.RelativeRoot()) {
+		return &source
+	}
+	return nil
 }
 
 // At puts the file and a field in front of each error, if the description is from a file. field may be "".
@@ -251,8 +261,10 @@ func (p *Plan) putIfChanged(a *Account, s site.Site, row *state.SiteRow) error {
 	if row == nil {
 		return p.Put(s)
 	}
-	if a.bringsFiles(row.RelativeRoot()) && a.bringsFiles(s.RelativeRoot()) {
-		p.Change.MayExpose(s.Domain) // Its settings and its files return to a state that they have had together.
+	if source := a.sourceOfFiles(&row.Site); source != nil {
+		if err := p.editor.ExchangeFiles(p.Change, source, &s); err != nil {
+			return err
+		}
 	}
 	spec := site.Spec{Site: s, VHost: row.VHost, Pool: row.Pool}
 	switch {

@@ -74,17 +74,19 @@ func CheckStatic(root string, s *site.Site, static site.Static) error {
 	return nil
 }
 
-// Publishes reports whether visitors could download the directory or the variables of the web application of before, if the
-// web server served the document root of after.
+// Publishes reports whether after lets visitors download the directory or the variables of the web application of before.
 func Publishes(root string, before, after *site.Site) bool {
 	application := before.WebApplication()
+	if application == nil || !after.ServesFiles() {
+		return false
+	}
 	docroot, missing := realDocroot(root, after)
 	isPublic := func(name string) bool {
-		if missing != nil { // It may come back.
+		resolved, err := realDirectory(root, after, name)
+		if missing != nil || err != nil { // It may yet be created.
 			return host.Within(name, after.RelativeRoot())
 		}
-		resolved, err := realDirectory(root, after, name)
-		return err == nil && host.Within(resolved, docroot)
+		return host.Within(resolved, docroot)
 	}
 	return isPublic(cmp.Or(application.Directory, before.RelativeRoot())) || application.EnvFile != "" && isPublic(application.EnvFile)
 }
