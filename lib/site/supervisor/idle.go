@@ -207,8 +207,8 @@ func (s *Supervisor) stopWhen(ctx context.Context, svc *service, r *run, check f
 		var due bool
 		s.locked("check a service", func() {
 			due = !r.stopped && (svc.Own != nil || s.Now().Sub(r.used) < 2*every || round%15 == 0)
-			if due && svc.run == r {
-				s.repeatVerdict(svc)
+			if due && r.keptFor != "" && s.Noted(unit.NotStarted, svc.site.Domain, time.Minute) == "" {
+				_ = s.Note(unit.Notice{Kind: unit.NotStarted, Domain: svc.site.Domain, Text: r.keptFor}) // The next round retries.
 			}
 		})
 		if !due {

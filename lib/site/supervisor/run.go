@@ -55,7 +55,6 @@ type run struct {
 	port     int   // where it listens, once it is admitted
 	failure  error // why it was ended instead
 
-	failing   string // the notice that it serves without having passed; see admit
 	keptFor   string // the notice that its successor has failed to start; see failStart
 	displaced bool   // the site's files have been exchanged since it started
 

@@ -169,10 +169,8 @@ func (s *Supervisor) load(domain string, inherited map[string]*os.File) (renewed
 		if changed {
 			renewed = append(renewed, svc)
 		}
-		if changed || svc.run == nil || svc.run.keptFor != "" { // A release that has failed may have been repaired since.
+		if changed || svc.run == nil || svc.run.isStopgap() { // A release that has failed may have been repaired since.
 			s.replace(svc)
-		} else {
-			s.repeatVerdict(svc) // Another change of the site has cleared its notices.
 		}
 	}
 	return renewed, nil

@@ -1,7 +1,6 @@
 package supervisor
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,6 +67,9 @@ func (s *Supervisor) holdVisitors(t *trial, c *sandbox.Command) (done func(), er
 
 // serves reports whether a run has a process that has not been told to stop. r may be nil.
 func (r *run) serves() bool { return r != nil && r.process != nil && r.ended.IsZero() }
+
+// isStopgap reports whether a run serves although the current release has failed its trial.
+func (r *run) isStopgap() bool { return r.keptFor != "" || r.admitted && !r.accepted }
 
 // try conducts a trial, and then keeps the notice about a failing release up to date. running ends with the run.
 func (s *Supervisor) try(running context.Context, t *trial) {
@@ -158,7 +160,7 @@ func (s *Supervisor) workingStatus(ctx context.Context, t *trial) int {
 
 // markWorking makes a run the working release, whose front page has that status. The caller holds the lock.
 func (s *Supervisor) markWorking(t *trial, r *run, status int) {
-	r.accepted, r.failing = true, ""
+	r.accepted = true
 	if s.services[t.service] != t.svc { // It has been deleted meanwhile.
 		return
 	}
@@ -192,8 +194,7 @@ func (s *Supervisor) admit(t *trial, status int, failure error) {
 		s.markWorking(t, t.run, status)
 		s.ClearNotice(unit.NotStarted, t.domain)
 	} else {
-		t.run.failing = exitText(svc, "is failing", failure)
-		s.note(unit.NotStarted, t.domain, t.run.failing)
+		s.note(unit.NotStarted, t.domain, exitText(svc, "is failing", failure))
 	}
 	s.MarkRun(svc.Name, false)
 }
@@ -248,15 +249,6 @@ func (s *Supervisor) failStart(svc *service, pause time.Duration, err error) {
 	old.keptFor = exitText(svc, "failed to start", err) + "; the previous release is still serving"
 	s.note(unit.NotStarted, svc.site.Domain, old.keptFor)
 	s.MarkRun(svc.Name, false)
-}
-
-// repeatVerdict restores the notice that the current release of a running web application has not been accepted. The caller
-// holds the lock.
-func (s *Supervisor) repeatVerdict(svc *service) {
-	text := cmp.Or(svc.run.keptFor, svc.run.failing)
-	if text != "" && s.Noted(unit.NotStarted, svc.site.Domain, time.Minute) == "" {
-		_ = s.Note(unit.Notice{Kind: unit.NotStarted, Domain: svc.site.Domain, Text: text}) // stopWhen retries.
-	}
 }
 
 // scheduleUnrecorded starts the web applications that an earlier version has set up, so that their present release becomes the
