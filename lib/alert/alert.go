@@ -1,95 +1,22 @@
 // Package alert tells the administrators what is wrong with a cluster, by mail and by a command of
 // theirs.
 //
-// It judges nothing: Problems takes the conditions that the status pages show. Next decides what to
-// tell now, from the problems, from what was told before, and from the time. Both are pure functions.
+// It observes nothing itself: Incidents takes the conditions that the status pages show, and sorts them into causes and
+// consequences. Next decides what to tell now, from the incidents, from what was told before, and from the time. Both
+// are pure functions.
 // iwx-queued calls them every few seconds, saves the result, and sends the message. A way to send that
 // fails has its own memory, so it tells later what the other way has told already.
 package alert
 
 import (
-	"cmp"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
-	"iwx/lib/cluster"
-	"iwx/lib/cluster/failover"
 	"iwx/lib/condition"
 	"iwx/lib/sys/human"
-	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
-
-// Problem describes a fault of one kind of thing on one server.
-type Problem struct {
-	Server  string
-	Kind    string        // of its conditions
-	Verdict string        // a few words that stay the same while it lasts: "unreachable", "storage hung"
-	Since   time.Time     // zero: unknown
-	Text    []string      // the details, a line each
-	Hints   []string      // the next commands, a line each
-	Silent  bool          // the server does not answer, so its other problems are unknown
-	Wait    time.Duration // it is normal for this long
-}
-
-// planned is the time for which a drained server may be unreachable: it reboots.
-const planned = 15 * time.Minute
-
-// rearming is the time for which automatic failover may not be ready: after a takeover, the old manager has to rejoin.
-const rearming = 5 * time.Minute
-
-// Problems groups the conditions of a cluster by server and kind, the most severe first. It leaves out
-// warnings about sites, and all other conditions of an unreachable server. Conditions without the name of a
-// server are the manager's. drained reports whether a node is drained.
-func Problems(list []condition.Condition, manager string, drained func(node string) bool) (problems []Problem) {
-	silent := func(node string) bool {
-		return slices.ContainsFunc(list, func(c condition.Condition) bool {
-			return c.Kind == condition.KindQueue && c.State == cluster.StateUnreachable && cmp.Or(c.Node, manager) == node
-		})
-	}
-	for _, c := range condition.NeedingAttention(list) {
-		server := cmp.Or(c.Node, manager)
-		if c.Kind != condition.KindQueue && silent(server) || c.Kind == condition.KindSites && c.Severity == condition.Warning {
-			continue // advice for single sites is not urgent
-		}
-		at := slices.IndexFunc(problems, func(p Problem) bool { return p.Server == server && p.Kind == c.Kind })
-		if at < 0 {
-			at = len(problems)
-			p := Problem{Server: server, Kind: c.Kind, Verdict: c.Kind + " " + c.State}
-			if c.Kind == condition.KindQueue {
-				p.Verdict, p.Silent = c.State, silent(server)
-			}
-			if p.Silent && drained(server) {
-				p.Wait = planned
-			}
-			if c.Kind == condition.KindFailover && c.State == string(failover.NotReady) {
-				p.Wait = rearming
-			}
-			problems = append(problems, p)
-		}
-		problems[at].add(c)
-	}
-	return problems
-}
-
-// add adds the text and the hints of a condition, without duplicates, and keeps the earliest Since.
-func (p *Problem) add(c condition.Condition) {
-	text := c.Detail
-	if c.Item != "" {
-		text = c.Item + ": " + cmp.Or(c.Detail, c.State)
-	}
-	if text != "" && !slices.Contains(p.Text, text) {
-		p.Text = append(p.Text, text)
-	}
-	for hint := range strings.Lines(c.Here().Hint) {
-		p.Hints = lists.AppendNew(p.Hints, strings.TrimSuffix(hint, "\n"))
-	}
-	if !c.Since.IsZero() && (p.Since.IsZero() || c.Since.Before(p.Since)) {
-		p.Since = c.Since
-	}
-}
 
 // Told records how a problem has changed, and the last message about it.
 type Told struct {
@@ -101,6 +28,10 @@ type Told struct {
 	Changes int       `json:"changes"` // so many, with less than steady between two
 	Said    string    `json:"said"`    // the last message; "": that it is over, or there was none
 	SaidAt  time.Time `json:"said_at"`
+
+	Follows  bool   `json:"follows,omitempty"`  // it was last seen as the consequence of another problem
+	Headline string `json:"headline,omitempty"` // of the last message, for the one that says that it is over
+	Effect   Effect `json:"effect,omitempty"`   // likewise
 }
 
 // Memory records the messages that one way has sent, and why it cannot send at present.
@@ -158,12 +89,26 @@ func (t *Told) present(now time.Time) string {
 	return ""
 }
 
+// noteRole records the part that a lasting problem has in its incident. Neither a consequence nor the steps of a
+// failover come and go by themselves, so their changes do not count as flapping.
+func (t *Told) noteRole(p *Problem, incident *Incident, now time.Time) {
+	follows := p != incident.Cause
+	if t.Follows && !follows {
+		t.Changed = now // It gets a delay of its own in which to recover after its cause.
+	}
+	t.Follows = follows
+	if !incident.isNews(p) || p.isFailoverStep() {
+		t.Changes = 0
+	}
+}
+
 // News is one thing to tell.
 type News struct {
 	Key string // in the map of Next
 	Told
-	Say     string   // Told.Said when it is told
-	Problem *Problem // as it is now; nil: it is over
+	Say      string    // Told.Said when it is told
+	Problem  *Problem  // as it is now; nil: it is over
+	Incident *Incident // that the problem is part of
 }
 
 // Again reports whether the news is a reminder.
@@ -179,17 +124,20 @@ type Rule struct {
 	Silences []Silence // news about these servers is held back
 }
 
-// Next compares the present problems with told, the record of earlier problems and messages. It returns the
+// Next compares the present incidents with told, the record of earlier problems and messages. It returns the
 // updated record, and the news to send now, if any. Call Say after they are sent. Both maps are by server and
 // kind.
-func Next(told map[string]Told, problems []Problem, rule Rule, now time.Time) (next map[string]Told, news []News) {
+func Next(told map[string]Told, incidents []*Incident, rule Rule, now time.Time) (next map[string]Told, news []News) {
 	present, silent := map[string]*Problem{}, map[string]bool{}
+	incidentOf := map[string]*Incident{}
 	var keys []string
-	for i := range problems {
-		p := &problems[i]
-		key := p.Server + " " + p.Kind
-		present[key], silent[p.Server] = p, silent[p.Server] || p.Silent
-		keys = append(keys, key)
+	for _, incident := range incidents {
+		for _, p := range incident.problems() {
+			key := p.Server + " " + p.Kind
+			present[key], incidentOf[key] = p, incident
+			silent[p.Server] = silent[p.Server] || p.Silent
+			keys = append(keys, key)
+		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(told)) {
 		if present[key] == nil {
@@ -200,7 +148,7 @@ func Next(told map[string]Told, problems []Problem, rule Rule, now time.Time) (n
 	due, remind := false, false
 	var lasting []News
 	for _, key := range keys {
-		t, p := told[key], present[key]
+		t, p, incident := told[key], present[key], incidentOf[key]
 		if p == nil && silent[t.Server] && t.Said == "" {
 			continue // The delay starts again, or a brief problem on each side of a reboot would count as a long one.
 		}
@@ -224,18 +172,27 @@ func Next(told map[string]Told, problems []Problem, rule Rule, now time.Time) (n
 				}
 			}
 		}
+		if p != nil {
+			t.noteRole(p, incident, now)
+		}
 		age, say := wait.Since(t.Changed, now), t.present(now)
 		if say == "" && t.Said == "" && age >= steady {
 			continue // it is over, and no message about it is open: forget it
 		}
 		next[key] = t
+		if p != nil && !incident.isNews(p) {
+			continue // The message about its cause mentions it.
+		}
 		if slices.ContainsFunc(rule.Silences, func(s Silence) bool { return s.Server == t.Server }) {
 			continue
 		}
 
 		// Collect what differs from the last message. All of it is sent once one change has lasted for
 		// rule.Delay.
-		item := News{Key: key, Told: t, Say: say, Problem: p}
+		item := News{Key: key, Told: t, Say: say, Problem: p, Incident: incident}
+		if p != nil {
+			item.Headline, item.Effect = p.Headline, incident.Effect
+		}
 		switch {
 		case say == t.Said:
 			if say != "" {
@@ -261,6 +218,7 @@ func Say(told map[string]Told, news []News, now time.Time) {
 	for _, n := range news {
 		t := told[n.Key]
 		t.Said, t.SaidAt = n.Say, now
+		t.Headline, t.Effect = n.Headline, n.Effect
 		told[n.Key] = t
 	}
 }

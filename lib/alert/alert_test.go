@@ -26,12 +26,17 @@ func one(node, kind, state string) []condition.Condition {
 	return []condition.Condition{{Kind: kind, Node: node, State: state, Severity: condition.Failed}}
 }
 
+// incidentsOf returns the incidents of a cluster in which the node "drained" is drained.
+func incidentsOf(list []condition.Condition, manager string) []*Incident {
+	return Incidents(&Situation{Conditions: list, Manager: manager, Drained: []string{"drained"}})
+}
+
 // TestEach: short interruptions are not reported, and do not silence the one that lasts.
 func TestEach(t *testing.T) {
 	var told map[string]Told
 	var news []News
 	look := func(at time.Duration, is []condition.Condition) {
-		told, news = Next(told, Problems(is, "web1", func(string) bool { return false }), Rule{Delay: time.Minute, Each: true}, start.Add(at))
+		told, news = Next(told, incidentsOf(is, "web1"), Rule{Delay: time.Minute, Each: true}, start.Add(at))
 	}
 	silent := one("mgr", "manager", "does not answer")
 	for i := range time.Duration(10) {
@@ -50,7 +55,7 @@ func TestEach(t *testing.T) {
 // TestSilence: a silence holds back news and reminders about its server alone, and only until it ends.
 func TestSilence(t *testing.T) {
 	var told map[string]Told
-	problems := Problems(append(down("web1"), down("web2")...), "mgr", func(string) bool { return false })
+	problems := incidentsOf(append(down("web1"), down("web2")...), "mgr")
 	look := func(at time.Duration, want string, silences ...Silence) {
 		t.Helper()
 		var news []News
@@ -68,9 +73,9 @@ func TestSilence(t *testing.T) {
 
 // TestPartial: a problem that was not looked for is not reported as over.
 func TestPartial(t *testing.T) {
-	told, news := Next(nil, Problems(one("web1", "storage", "hung"), "mgr", nil), Rule{}, start)
+	told, news := Next(nil, incidentsOf(one("web1", "storage", "hung"), "mgr"), Rule{}, start)
 	Say(told, news, start)
-	if _, news = Next(told, Problems(one("", "manager", "waiting"), "mgr", nil), Rule{Partial: true}, start); len(news) != 1 || news[0].Say != "manager waiting" {
+	if _, news = Next(told, incidentsOf(one("", "manager", "waiting"), "mgr"), Rule{Partial: true}, start); len(news) != 1 || news[0].Say != "manager waiting" {
 		t.Errorf("%+v", news)
 	}
 }
@@ -83,7 +88,7 @@ func TestNext(t *testing.T) {
 		want string // subject of the message that comes then
 	}
 	const day = 24 * time.Hour
-	halted, hung := one("web1", condition.KindQueue, cluster.StateHalted), one("web1", "storage", "hung")
+	halted, hung := one("web1", condition.KindQueue, cluster.StateHalted), []condition.Condition{failed("web1", "storage", "/srv", "hung")}
 	flap := []step{}
 	for i := range 9 { // 20 seconds each
 		s := step{at: time.Duration(i) * 20 * time.Second}
@@ -98,13 +103,13 @@ func TestNext(t *testing.T) {
 	unarmed := one("web1", "failover", "not ready")
 	for name, steps := range map[string][]step{
 		"a node dies and returns": {
-			{0, down("web2"), ""}, {50 * time.Second, down("web2"), ""}, {time.Minute, down("web2"), "web2: unreachable"}, {2 * time.Minute, down("web2"), ""},
-			{3 * time.Minute, nil, ""}, {4 * time.Minute, nil, "over: web2: unreachable"}, {5 * time.Minute, nil, ""},
+			{0, down("web2"), ""}, {50 * time.Second, down("web2"), ""}, {time.Minute, down("web2"), "web2 is unreachable"}, {2 * time.Minute, down("web2"), ""},
+			{3 * time.Minute, nil, ""}, {4 * time.Minute, nil, "over: web2 is unreachable"}, {5 * time.Minute, nil, ""},
 		},
 		"it was short": {{0, halted, ""}, {30 * time.Second, nil, ""}, {2 * time.Minute, nil, ""}},
 		"changes within a minute": {
 			{0, down("web2"), ""}, {50 * time.Second, slices.Concat(down("web2"), down("web3"), hung), ""},
-			{70 * time.Second, slices.Concat(down("web2"), down("web3"), hung), "web1: storage hung; web2, web3: unreachable"},
+			{70 * time.Second, slices.Concat(down("web2"), down("web3"), hung), "/srv hangs on web1; web2, web3 are unreachable"},
 			{3 * time.Minute, slices.Concat(down("web2"), down("web3"), hung), ""},
 		},
 		"another state": {
@@ -113,23 +118,23 @@ func TestNext(t *testing.T) {
 		},
 		"a reminder names all that lasts": {
 			{0, halted, ""}, {time.Minute, halted, "web1: halted"}, {time.Hour, slices.Concat(halted, hung), ""},
-			{time.Hour + time.Minute, slices.Concat(halted, hung), "web1: storage hung"}, {day, slices.Concat(halted, hung), ""},
-			{day + time.Minute, slices.Concat(halted, hung), "still: web1: halted; still: web1: storage hung"}, {day + time.Hour, slices.Concat(halted, hung), ""},
-			{2*day + time.Minute, slices.Concat(halted, hung), "still: web1: halted; still: web1: storage hung"},
+			{time.Hour + time.Minute, slices.Concat(halted, hung), "/srv hangs on web1"}, {day, slices.Concat(halted, hung), ""},
+			{day + time.Minute, slices.Concat(halted, hung), "still: web1: halted; still: /srv hangs on web1"}, {day + time.Hour, slices.Concat(halted, hung), ""},
+			{2*day + time.Minute, slices.Concat(halted, hung), "still: web1: halted; still: /srv hangs on web1"},
 		},
 		"an unreachable node has not repaired its storage": {
-			{0, hung, ""}, {time.Minute, hung, "web1: storage hung"}, {2 * time.Minute, down("web1"), ""}, {3 * time.Minute, down("web1"), "web1: unreachable"},
-			{4 * time.Minute, hung, ""}, {5 * time.Minute, hung, "over: web1: unreachable"}, {6 * time.Minute, nil, ""}, {7 * time.Minute, nil, "over: web1: storage hung"},
+			{0, hung, ""}, {time.Minute, hung, "/srv hangs on web1"}, {2 * time.Minute, down("web1"), ""}, {3 * time.Minute, down("web1"), "web1 is unreachable"},
+			{4 * time.Minute, hung, ""}, {5 * time.Minute, hung, "over: web1 is unreachable"}, {6 * time.Minute, nil, ""}, {7 * time.Minute, nil, "over: /srv hangs on web1"},
 		},
 		"a drained node reboots":  {{0, down("drained"), ""}, {14 * time.Minute, down("drained"), ""}, {15 * time.Minute, nil, ""}, {17 * time.Minute, nil, ""}},
 		"the old manager rejoins": {{0, unarmed, ""}, {4 * time.Minute, unarmed, ""}, {5 * time.Minute, nil, ""}, {7 * time.Minute, nil, ""}},
 		"it does not rejoin":      {{0, unarmed, ""}, {5 * time.Minute, unarmed, "web1: failover not ready"}},
 		"a problem does not age while its node is away": {
-			{0, hung, ""}, {20 * time.Second, down("web1"), ""}, {time.Minute, hung, ""}, {2 * time.Minute, hung, "web1: storage hung"},
+			{0, hung, ""}, {20 * time.Second, down("web1"), ""}, {time.Minute, hung, ""}, {2 * time.Minute, hung, "/srv hangs on web1"},
 		},
 		"a drained node stays away": {
 			{0, slices.Concat(down("drained"), halted), ""}, {time.Minute, slices.Concat(down("drained"), halted), "web1: halted"},
-			{16 * time.Minute, slices.Concat(down("drained"), halted), "drained: unreachable"},
+			{16 * time.Minute, slices.Concat(down("drained"), halted), "drained is unreachable"},
 		},
 		"on and off": append(flap, step{3 * time.Minute, nil, ""}, step{10 * time.Minute, nil, ""}, step{45 * time.Minute, nil, "over: web1: halted"}, step{46 * time.Minute, nil, ""}),
 		"it stays after on and off": append(slices.Clone(flap), step{7 * time.Minute, halted, ""}, step{8 * time.Minute, halted, "web1: halted"},
@@ -154,10 +159,10 @@ func TestNext(t *testing.T) {
 				}
 				now := start.Add(s.at)
 				var news []News
-				told, news = Next(told, Problems(s.is, "mgr", func(node string) bool { return node == "drained" }), Rule{Delay: time.Minute, Repeat: day}, now)
+				told, news = Next(told, incidentsOf(s.is, "mgr"), Rule{Delay: time.Minute, Repeat: day}, now)
 				got := ""
 				if len(news) > 0 {
-					got = strings.TrimPrefix(Write("prod", "mgr", news, now).Subject, "[prod] ")
+					got = strings.TrimPrefix(Write("prod", "mgr", &Situation{Manager: "mgr"}, news, now).Subject, "[prod] ")
 					Say(told, news, now)
 				}
 				if got != s.want {
@@ -171,7 +176,7 @@ func TestNext(t *testing.T) {
 // TestNotSent: what could not be sent is told later, as it is then.
 func TestNotSent(t *testing.T) {
 	rule := Rule{Delay: time.Minute}
-	problems := Problems(slices.Concat(one("", "backup", "overdue"), down("web1")), "mgr", func(string) bool { return false })
+	problems := incidentsOf(slices.Concat(one("", "backup", "overdue"), down("web1")), "mgr")
 	told, _ := Next(nil, problems, rule, start)
 	told, news := Next(told, problems, rule, start.Add(time.Minute))
 	if len(news) != 2 {
@@ -192,9 +197,9 @@ func TestWrite(t *testing.T) {
 		Kind: condition.KindQueue, Item: "entry 102", Node: "web1", State: cluster.StateHalted, Severity: condition.Failed, Since: start.Add(-3 * time.Minute),
 		Detail: "kein Gerät\r\nBcc: all@example.org\x1b[2J\x00", Hint: "iwx-queue show 102; then fix the cause, or iwx-queue retry {nodes}",
 	}}
-	told, _ := Next(nil, Problems(list, "mgr", nil), Rule{}, start)
-	over, news := Next(told, Problems(list, "mgr", nil), Rule{}, start)
-	m := Write("prod", "mgr", news, start)
+	told, _ := Next(nil, incidentsOf(list, "mgr"), Rule{}, start)
+	over, news := Next(told, incidentsOf(list, "mgr"), Rule{}, start)
+	m := Write("prod", "mgr", &Situation{Manager: "mgr"}, news, start)
 	const want = `web1: halted, since 2026-12-21 13:57 UTC (3m)
 entry 102: kein Gerät Bcc: all@example.org [2J
 next: iwx-queue show 102; then fix the cause, or iwx-queue retry web1
@@ -207,7 +212,7 @@ To list all current problems: iwx-cluster-setup status
 	}
 	Say(over, news, start)
 	_, news = Next(over, nil, Rule{}, start.Add(time.Minute))
-	if m = Write("prod", "mgr", news, start.Add(time.Minute)); m.Verdict != "ok" || !strings.HasPrefix(m.Text, "over: web1: halted, since 2026-12-21 13:57 UTC, for 4m\n") {
+	if m = Write("prod", "mgr", &Situation{Manager: "mgr"}, news, start.Add(time.Minute)); m.Verdict != "ok" || !strings.HasPrefix(m.Text, "over: web1: halted, since 2026-12-21 13:57 UTC, for 4m\n") {
 		t.Errorf("%+v", m)
 	}
 }

@@ -41,6 +41,7 @@ type Condition struct {
 	Since     time.Time `json:"since"`    // zero: unknown
 	Detail    string    `json:"detail"`   // one line, may be ""
 	Hint      string    `json:"hint"`     // the next command, a line each; HintFor replaces {node}, {nodes} and {list}
+	Headline  string    `json:"-"`        // optional: the cause for an alert's subject, such as "MariaDB on web1 cannot start"
 	Temporary bool      `json:"-"`        // OK for the moment: "replaying", "paused"
 	Advice    bool      `json:"-"`        // OK, but worth a note in iwx-cluster-setup status
 }

@@ -216,6 +216,9 @@ func sqlErrors(messages string) (list []*sqlError) {
 // client reports it under the same number as a server that does not listen.
 var earlyRefusal = input.Pattern(`error cannot be verified:\s+(\d+) - (.*)`)
 
+// connectionErrors are the numbers with which a client reports that it cannot reach the server.
+var connectionErrors = []string{"2002", "2003", "2005", "2013"}
+
 // explain turns the failure err of a client, and its standard error messages, into an error with a hint.
 func (s *Server) explain(err error, messages string) error {
 	text := strings.TrimSpace(messages)
@@ -254,7 +257,7 @@ func (s *Server) explain(err error, messages string) error {
 			"if a row is too large, raise the limit on the database server: SET GLOBAL max_allowed_packet = 1073741824; otherwise check: systemctl status mariadb")
 	case is("2026"):
 		return fault.Hint(fault.New(fault.Failed, "cannot connect to %s with TLS: %w", s, e), "check the ssl options in the database.login file; to test them: %s", try)
-	case is("2002", "2003", "2005", "2013"):
+	case is(connectionErrors...):
 		return fault.Hint(fault.New(fault.Busy, "%s is not responding: %w", s, e), "check the database server: systemctl status mariadb; its bind-address must include %s", net.JoinHostPort(s.Name, s.Port))
 	}
 	return fault.Hint(fault.New(fault.Failed, "%s: %w", s, e), "to investigate: %s", try)

@@ -297,7 +297,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 const mostReporters = 2
 
 // reporters returns the ids of the nodes that tell the administrators when the manager is silent: the
-// standby, then others by name. A node needs a version that knows the item.
+// standby, the witness, then others by name. A node needs a version that knows the item.
 func (c *Cluster) reporters() (ids []string) {
 	if spec := alert.Spec(c.Config.Alert); len(spec.Channels()) == 0 {
 		return nil
@@ -311,6 +311,10 @@ func (c *Cluster) reporters() (ids []string) {
 		default:
 			ids = append(ids, n.ID)
 		}
+	}
+	// Only the witness knows that failover is armed, and can leave the alert to the standby.
+	if at := slices.Index(ids, c.Failover.Witness); at >= mostReporters {
+		ids[mostReporters-1] = ids[at]
 	}
 	return ids[:min(len(ids), mostReporters)]
 }

@@ -274,10 +274,10 @@ func TestReporters(t *testing.T) {
 	}
 	c.Standby.Node = "n3"
 	for _, tt := range []struct {
-		mail []string
-		want string
-	}{{nil, "[]"}, {[]string{"ops@example.org"}, "[n1 n3]"}} {
-		c.Config.Alert.Mail = tt.mail
+		mail          []string
+		witness, want string
+	}{{nil, "", "[]"}, {[]string{"ops@example.org"}, "", "[n1 n3]"}, {[]string{"ops@example.org"}, "n2", "[n2 n3]"}} {
+		c.Config.Alert.Mail, c.Failover.Witness = tt.mail, tt.witness
 		documents, err := c.Documents()
 		if err != nil {
 			t.Fatal(err)

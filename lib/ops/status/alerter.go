@@ -29,7 +29,7 @@ type Alerter struct {
 	Spec   func() alert.Spec
 	Every  time.Duration // the default is alertEvery
 	Rule   alert.Rule    // its times are taken from Spec
-	Find   func(context.Context) (conditions []condition.Condition, drained func(node string) bool, err error)
+	Find   func(context.Context) (*alert.Situation, error)
 
 	memory map[string]alert.Memory // by way; nil until it is read. From then on, its times do not follow the clock
 	saved  bool
@@ -75,10 +75,9 @@ func (a *Alerter) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 		a.saved = true
 	}
 	ways := spec.Channels()
-	var conditions []condition.Condition
-	var drained func(string) bool
+	var found *alert.Situation
 	if len(ways) > 0 {
-		if conditions, drained, err = a.Find(ctx); err != nil {
+		if found, err = a.Find(ctx); err != nil {
 			return err
 		}
 		if a.Rule.Silences, err = a.Server.Store.Silences(ctx, a.Server.Now()); err != nil {
@@ -89,12 +88,15 @@ func (a *Alerter) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 	a.Rule.Delay, a.Rule.Repeat = spec.Delay, spec.Repeat
 	for _, way := range ways {
 		// Do not report the failure of a way through that way: if the message arrives, it works.
-		others := slices.DeleteFunc(slices.Clone(conditions), func(c condition.Condition) bool { return c.Kind == condition.KindAlert && c.Item == way.Name })
+		situation := *found
+		situation.Conditions = slices.DeleteFunc(slices.Clone(found.Conditions), func(c condition.Condition) bool {
+			return c.Kind == condition.KindAlert && c.Item == way.Name
+		})
 		memory := a.memory[way.Name]
 		var news []alert.News
-		memory.Told, news = alert.Next(memory.Told, alert.Problems(others, a.Server.Identity.Name, drained), a.Rule, a.Server.Now())
+		memory.Told, news = alert.Next(memory.Told, alert.Incidents(&situation), a.Rule, a.Server.Now())
 		if len(news) > 0 && !a.Server.Now().Before(a.next[way.Name]) {
-			a.send(ctx, way, &memory, news)
+			a.send(ctx, way, &memory, &situation, news)
 		}
 		present[way.Name] = memory
 	}
@@ -110,8 +112,8 @@ func (a *Alerter) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 
 // send sends news in one way, and records the success or the error in memory. After an error, it sets the
 // time of the next try.
-func (a *Alerter) send(ctx context.Context, way alert.Channel, memory *alert.Memory, news []alert.News) {
-	m := alert.Write(a.Server.Identity.ClusterName, a.Server.Identity.Name, news, a.Server.Now())
+func (a *Alerter) send(ctx context.Context, way alert.Channel, memory *alert.Memory, situation *alert.Situation, news []alert.News) {
+	m := alert.Write(a.Server.Identity.ClusterName, a.Server.Identity.Name, situation, news, a.Server.Now())
 	m.Relays = AlertRelays(ctx, a.Server)
 	err := way.Send(ctx, &m)
 	if err != nil && ctx.Err() != nil {
@@ -138,39 +140,50 @@ func (a *Alerter) send(ctx context.Context, way alert.Channel, memory *alert.Mem
 // ManagerAlerter reports the problems that the status pages show. It pauses during a switchover, which stops services
 // on purpose.
 func ManagerAlerter(s *local.Server, log *slog.Logger, members func() []cluster.Registration, switching func() bool) *Alerter {
+	var watch database.Watch
 	return &Alerter{
 		Server: s, Log: log, Paused: switching, Spec: func() alert.Spec { return alert.Spec(s.LatestConfig().Alert) },
-		Find: func(ctx context.Context) ([]condition.Condition, func(string) bool, error) {
-			return alertConditions(ctx, s, members)
-		},
+		Find: func(ctx context.Context) (*alert.Situation, error) { return managerSituation(ctx, s, members, &watch) },
 	}
 }
 
-// alertConditions returns the conditions that the manager sends alerts for. drained reports whether the named node is
-// drained for all services.
-func alertConditions(ctx context.Context, s *local.Server, members func() []cluster.Registration) (list []condition.Condition, drained func(string) bool, err error) {
-	if _, list, err = Conditions(ctx, s.Latest()); err != nil {
-		return nil, nil, err
+// managerSituation returns the conditions that the manager sends alerts for, and the facts that give them their meaning.
+func managerSituation(ctx context.Context, s *local.Server, members func() []cluster.Registration, watch *database.Watch) (*alert.Situation, error) {
+	_, list, err := Conditions(ctx, s.Latest())
+	if err != nil {
+		return nil, err
 	}
-	list = append(list, unwritableDatabase(ctx, s.Latest())...)
-	list = slices.DeleteFunc(list, maintenance.Read(s.Paths).Explains)
+	situation := &alert.Situation{Manager: s.Identity.Name}
+	if outage := watch.Check(ctx, s.Latest()); outage != nil {
+		sites, err := database.Sites(ctx, s.Store)
+		if err != nil {
+			return nil, err
+		}
+		situation.Database = alert.Database{Used: len(sites) > 0, Down: outage.Down, Restarting: outage.Restarting}
+		list = append(list, outage.Condition)
+	}
+	situation.Conditions = slices.DeleteFunc(list, maintenance.Read(s.Paths).Explains)
+
 	balancing, err := s.Store.Balancing(ctx)
-	isDrained := map[string]bool{}
+	if err != nil {
+		return nil, err
+	}
+	standby, err := s.Store.Standby(ctx)
+	if err != nil {
+		return nil, err
+	}
+	armed, err := s.Store.Failover(ctx)
+	if err != nil {
+		return nil, err
+	}
+	situation.ReplacesBroken = armed.Broken
 	for _, n := range members() {
-		isDrained[n.Name] = slices.ContainsFunc(balancing.Drains, func(d lb.Drain) bool { return d.Server == n.ID && d.Service == "" })
+		if slices.ContainsFunc(balancing.Drains, func(d lb.Drain) bool { return d.Server == n.ID && d.Service == "" }) {
+			situation.Drained = append(situation.Drained, n.Name)
+		}
+		if n.ID == standby.Node {
+			situation.Standby = n.Name
+		}
 	}
-	return list, func(node string) bool { return isDrained[node] }, err
-}
-
-// unwritableDatabase reports a database server that does not accept writes.
-func unwritableDatabase(ctx context.Context, here *local.Server) []condition.Condition {
-	if here.Config.Database.Server == "" {
-		return nil
-	}
-	ctx, cancel := fault.WithTimeout(ctx, 15*time.Second, "the database server")
-	defer cancel()
-	if err := database.CheckWritable(ctx, here); err != nil {
-		return []condition.Condition{{Kind: condition.KindDatabases, State: "not writable", Severity: condition.Failed, Detail: fault.Message(err), Hint: fault.HintOf(err)}}
-	}
-	return nil
+	return situation, nil
 }

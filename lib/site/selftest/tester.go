@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"time"
 
+	"iwx/lib/condition"
 	"iwx/lib/lb/health"
 	"iwx/lib/site/running"
 	"iwx/lib/site/siteitem"
@@ -127,7 +128,7 @@ func (r *round) step(part string, test func(context.Context) error) (passed bool
 	return err == nil
 }
 
-const partWeb, partShare, partDatabase = "web server", "share", "database"
+const partWeb, partShare, partDatabase = condition.PartWeb, condition.PartShare, condition.PartDatabase
 
 // partOf names the step that tests one of the self-test's programs.
 func partOf(svc unit.Service) string {

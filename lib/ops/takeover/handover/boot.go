@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"iwx/lib/alert"
 	"iwx/lib/cluster/failover"
 	"iwx/lib/condition"
 	"iwx/lib/converge"
@@ -97,11 +98,15 @@ func (l *Lookout) AwaitClearance(ctx context.Context, watchdog *daemon.Watchdog)
 func (l *Lookout) bootAlerts() *status.Alerter {
 	a := status.ManagerAlerter(l.Server, l.Log, l.Rules.Members, l.Role.Switching)
 	findAll := a.Find
-	a.Rule.Partial, a.Find = true, func(ctx context.Context) ([]condition.Condition, func(string) bool, error) {
-		list, drained, err := findAll(ctx)
-		return slices.DeleteFunc(list, func(c condition.Condition) bool {
+	a.Rule.Partial, a.Find = true, func(ctx context.Context) (*alert.Situation, error) {
+		situation, err := findAll(ctx)
+		if err != nil {
+			return nil, err
+		}
+		situation.Conditions = slices.DeleteFunc(situation.Conditions, func(c condition.Condition) bool {
 			return c.Kind != condition.KindManager || c.State != string(failover.Waiting)
-		}), drained, err
+		})
+		return situation, nil
 	}
 	return a
 }
