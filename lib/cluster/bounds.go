@@ -249,6 +249,7 @@ func (b *bounds) status(s *Status) {
 	if f := s.Failover; f != nil {
 		b.names("state of failover", string(f.Decision.State), f.Tested)
 		b.texts(&f.Witness, &f.Corosync.Reason, &f.Corosync.Hint, &f.Decision.Reason, &f.Decision.Hint, &f.Fence.Reason, &f.Fence.Hint)
+		b.texts(&f.Decision.Cause)
 	}
 	if p := s.Panics; p != nil {
 		b.sizes("panics", int64(p.Panics))

@@ -19,6 +19,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/input"
 	"iwx/lib/sys/process"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
@@ -42,6 +43,18 @@ func (r *Replica) rememberPaths(own variables) {
 // Directory returns MariaDB's data directory, or "" if that has never been seen.
 func (r *Replica) Directory() string { return r.read().Own["datadir"] }
 
+// Directories returns those of MariaDB's data and binary logs, as far as they have been seen.
+func (r *Replica) Directories() (dirs []string) {
+	own := r.read().Own
+	if own["datadir"] != "" {
+		dirs = append(dirs, filepath.Clean(own["datadir"]))
+	}
+	if own["log_bin_basename"] != "" {
+		dirs = append(dirs, filepath.Dir(own["log_bin_basename"]))
+	}
+	return dirs
+}
+
 // WasKilled reports whether this server's MariaDB was broken when it handed over.
 func (r *Replica) WasKilled() bool { return r.read().Killed }
 
@@ -58,7 +71,8 @@ func (r *Replica) Examine(ctx context.Context) (v failover.Vitals) {
 		unit, err := systemd.Properties(ctx, r.unit, "MainPID", "InvocationID", "ActiveEnterTimestampMonotonic", "ActiveState", "Result", "LoadState")
 		v.PID, _ = strconv.Atoi(unit["MainPID"])
 		v.Start, v.Success, v.NoMemory = unit["InvocationID"], unit["ActiveEnterTimestampMonotonic"], unit["Result"] == "oom-kill"
-		v.Stopped = err != nil || unit["LoadState"] == "masked" || unit["ActiveState"] == "inactive" ||
+		v.UnitUnknown = err != nil
+		v.Stopped = unit["LoadState"] == "masked" || unit["ActiveState"] == "inactive" ||
 			unit["ActiveState"] == "deactivating" && unit["Result"] == "success"
 	}
 	if v.PID == 0 { // It may have been started by hand.
@@ -136,11 +150,19 @@ func (r *Replica) NoticeStops(ctx context.Context) error {
 }
 
 // Seal keeps a broken MariaDB from accepting writes, even if it wakes up or restarts, until Lead is called. It kills
-// one that does not answer. On a read-only disk, this holds only until MariaDB starts again, so the server must be fenced.
-func (r *Replica) Seal(ctx context.Context, readOnlyDisk bool) error {
-	rec := r.read()
-	rec.Killed = true
-	if err := errors.Join(r.Hold(), r.save(rec)); err != nil && !readOnlyDisk {
+// one that does not answer. If a disk fails or hangs, this may hold only until MariaDB starts again, so the server must be
+// fenced.
+func (r *Replica) Seal(ctx context.Context, diskFails bool) error {
+	record := func() error {
+		rec := r.read()
+		rec.Killed = true
+		return errors.Join(r.Hold(), r.save(rec))
+	}
+	if diskFails {
+		limited, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, _ = input.Wait(limited, func() (any, error) { return nil, record() })
+	} else if err := record(); err != nil {
 		return err
 	}
 	v := r.Examine(ctx)

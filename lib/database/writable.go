@@ -3,6 +3,8 @@ package database
 import (
 	"context"
 	"errors"
+	"fmt"
+	"time"
 
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
@@ -39,14 +41,42 @@ func (s *Server) checkWritable(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	const hurry, write = "SET lock_wait_timeout = 3, innodb_lock_wait_timeout = 3", "REPLACE INTO mysql.iwx_probe VALUES (1, RAND())"
-	var e *sqlError
-	if s.login != "" {
-		if _, err = s.query(ctx, hurry, "DELETE FROM mysql.time_zone WHERE 0"); errors.As(err, &e) && e.denied() {
-			return nil
-		}
-	} else if err = s.execLocally(ctx, hurry, write); errorNumber(err) == "1146" { // no such table
-		err = s.execLocally(ctx, hurry, "CREATE TABLE IF NOT EXISTS mysql.iwx_probe (id INT PRIMARY KEY, value DOUBLE) ENGINE = InnoDB", write)
+	if s.login == "" {
+		return s.writeProbe(ctx, 1, askLimit)
+	}
+	_, err = s.query(ctx, hurry, "DELETE FROM mysql.time_zone WHERE 0")
+	if e, is := errors.AsType[*sqlError](err); is && e.denied() {
+		return nil
+	}
+	return err
+}
+
+const hurry = "SET lock_wait_timeout = 3, innodb_lock_wait_timeout = 3"
+
+// writeProbe commits a change to a row of iwx's own table on a local server. The change is not replicated.
+func (s *Server) writeProbe(ctx context.Context, row int, limit time.Duration) error {
+	const create = "CREATE TABLE IF NOT EXISTS mysql.iwx_probe (id INT PRIMARY KEY, value DOUBLE) ENGINE = InnoDB"
+	write := fmt.Sprintf("REPLACE INTO mysql.iwx_probe VALUES (%d, RAND())", row)
+	_, err := s.queryWithin(ctx, limit, unlogged, hurry, write)
+	if errorNumber(err) == "1146" { // no such table
+		_, err = s.queryWithin(ctx, limit, unlogged, hurry, create, write)
+	}
+	return err
+}
+
+// ErrNotTested marks a failure of TestWrite that says nothing about MariaDB's ability to store data.
+var ErrNotTested = errors.New("MariaDB has turned it away")
+
+// TestWrite commits a change on the manager's MariaDB. It waits for a commit that hangs, because a second one would only
+// report the first one's lock.
+func (r *Replica) TestWrite(ctx context.Context) error {
+	err := r.server.writeProbe(ctx, 2, execLimit)
+	switch errorNumber(err) {
+	case "1205", "1213", // Somebody holds a lock, as backups do.
+		"1040", "1203", "1226", // There are too many connections.
+		"1044", "1045", "1142", "1227", "1698", // The login or a privilege is refused.
+		"1932": // Only iwx's table is damaged.
+		return fmt.Errorf("%w: %w", ErrNotTested, err)
 	}
 	return err
 }

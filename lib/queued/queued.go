@@ -34,7 +34,7 @@ func Run(c *cli.Context, once bool) error {
 	if err := local.MakeRun(host.At(c.Root)); err != nil {
 		return err
 	}
-	takeover.ReportReadOnly(c, &local.Server{Paths: host.At(c.Root)})
+	takeover.ReportAtStart(c, &local.Server{Paths: host.At(c.Root)})
 	s, err := local.Open(c)
 	if err != nil && !once {
 		err = daemon.StartError(err)

@@ -24,8 +24,9 @@ type Facts struct {
 	Answers bool          // the manager has just answered the standby
 	Away    time.Duration // the rest of a shutdown that the manager has announced
 	Paused  bool
-	Trying  bool   // a failover is under way
-	Health  Health // the zero value unless failover is armed for a broken manager
+	Trying  bool          // a failover is under way
+	Unseen  time.Duration // for that long, the standby has seen no test write of the manager pass
+	Health  Health        // the zero value unless failover is armed for a broken manager
 	Members Members
 	Witness *Testimony // nil: it does not answer
 	Unfit   Problem    // why this server cannot replace the manager: its fence, backup, mirror or replica
@@ -42,6 +43,8 @@ type Testimony struct {
 	Answers bool          `json:"answers"`
 	Silence time.Duration `json:"silence"` // since its last answer
 	Away    time.Duration `json:"away"`
+
+	Unwritten time.Duration `json:"unwritten,omitempty"` // since a test write last passed; 0 if none is expected
 }
 
 // Problem is a reason and the next command. The zero value is none.
@@ -76,6 +79,7 @@ const (
 type Decision struct {
 	State State `json:"state"`
 	Problem
+	Cause string `json:"cause,omitempty"` // what is wrong with a manager that still answers
 }
 
 const (
@@ -93,6 +97,9 @@ const (
 // ByHand is the hint for a manager that has to be replaced by an administrator.
 const ByHand = "power the manager off, then on the standby: iwx-standby promote --fenced"
 
+// byForce is the hint for a standby that may lack data.
+const byForce = ByHand + "\nif that refuses, and you accept the loss, add --force"
+
 // Decide returns the next memory, and what to do. It repeats Promote only after retryAfter.
 func Decide(m Memory, f Facts) (Memory, Decision) {
 	// An announcement counts as a sign of life: a manager that has rebooted withdraws it before its API answers.
@@ -109,7 +116,7 @@ func Decide(m Memory, f Facts) (Memory, Decision) {
 	}
 	var d Decision
 	switch {
-	case f.Answers && f.Health.Fault == "":
+	case f.Works():
 		m.Tried = 0
 		return m, readiness(f)
 	case m.started(f):
@@ -123,6 +130,9 @@ func Decide(m Memory, f Facts) (Memory, Decision) {
 	default:
 		d = whileSilent(m, f)
 	}
+	if f.Answers {
+		d.Cause = f.cause()
+	}
 	if f.Trying || d.State == Promote {
 		m.Tried = f.Now
 	}
@@ -133,7 +143,7 @@ func Decide(m Memory, f Facts) (Memory, Decision) {
 func (m Memory) started(f Facts) bool { return f.Trying || m.Tried != 0 && f.Now-m.Tried < retryAfter }
 
 func decision(state State, hint, format string, args ...any) Decision {
-	return Decision{state, Problem{fmt.Sprintf(format, args...), hint}}
+	return Decision{State: state, Problem: Problem{fmt.Sprintf(format, args...), hint}}
 }
 
 // readiness says whether a failover would work if the manager were lost now.
@@ -153,7 +163,7 @@ func readiness(f Facts) Decision {
 	case !f.Witness.Answers:
 		return decision(NotReady, "on the witness: iwx-cluster-setup status", "the witness cannot reach the manager")
 	case f.Unfit.Reason != "":
-		return Decision{NotReady, f.Unfit}
+		return Decision{State: NotReady, Problem: f.Unfit}
 	}
 	return decision(Ready, "", "the standby would take over %s after the manager is lost", human.Duration(f.Delay))
 }
@@ -174,7 +184,7 @@ func whileSilent(m Memory, f Facts) Decision {
 	case m.Heard == 0 || f.Now-m.Heard > f.Witness.Silence+outOfTouch:
 		return decision(Refused, ByHand, "the standby was out of touch before the manager was lost, so it may lack confirmed writes")
 	case f.Unfit.Reason != "":
-		return decision(Refused, ByHand+"\nif that refuses, and you accept the loss, add --force", "%s", f.Unfit.Reason)
+		return decision(Refused, byForce, "%s", f.Unfit.Reason)
 	}
 	return decision(Promote, "", "for %s, corosync has had a quorum without the manager, which has answered neither the standby nor the witness", human.Duration(f.Delay))
 }

@@ -15,7 +15,8 @@ type Saved struct {
 	Decision Decision `json:"decision"`
 	Unfit    Problem  `json:"unfit,omitzero"` // at the last check while the manager answered
 
-	Connected time.Duration `json:"connected,omitempty"` // when the replica was last found fit and connected, as Facts.Now
+	UnfitSince time.Duration `json:"unfit_since,omitempty"` // the first of the checks that have failed in a row, as Facts.Now
+	Connected  time.Duration `json:"connected,omitempty"`   // when the replica was last found fit and connected, as Facts.Now
 }
 
 func savedFile(run string) string { return filepath.Join(run, "failover.json") }
@@ -42,7 +43,8 @@ type Observed struct {
 	Away   time.Duration `json:"away"`
 	Outage Outage        `json:"outage"`
 	Health Health        `json:"health,omitzero"`
-	Told   time.Duration `json:"told,omitempty"` // when the manager has reported that
+	Told   time.Duration `json:"told,omitempty"`  // when the manager has reported that
+	Wrote  time.Duration `json:"wrote,omitempty"` // when a test write last passed; 0 if none is expected
 }
 
 // Current returns the manager's health, or the zero value if its report is too old or it has fallen silent.

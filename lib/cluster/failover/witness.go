@@ -27,7 +27,14 @@ import (
 //	client  a nonce, and a request
 //	server  a Testimony
 //
-// After the request Tell, the client sends two more in the same way: a length, and a Health in JSON.
+// After the request Tell, the client sends two more in the same way: a length, and a Health in JSON. After any other
+// request, the server sends one more, Testimony.Unwritten; earlier versions close the connection instead.
+
+// shortTestimony is the part of a Testimony that all versions exchange.
+type shortTestimony struct {
+	Answers       bool
+	Silence, Away time.Duration
+}
 
 // Request is what a client wants beside the testimony.
 type Request byte
@@ -88,6 +95,12 @@ func (o *Observer) Note(answers bool) {
 		if b := o.before; b.Heard != 0 && b.Probed <= now && (b.Heard < b.Probed || now-b.Probed <= outOfTouch) {
 			o.seen.Heard = b.Heard
 		}
+		// The manager's daemon may have signed off while nobody listened here, unless it was already in trouble.
+		if b := o.before; o.seen.Told == b.Told && b.Unwritten(b.Probed) >= WriteSuspect && b.Unwritten(now) > 0 {
+			o.seen.Wrote = b.Wrote
+		}
+	} else if now-o.seen.Probed > blind || now-o.seen.Heard > outOfTouch && !o.answers {
+		o.seen.Wrote = 0 // It may have signed off or rebooted meanwhile, so only its next report can promise more.
 	}
 	if o.seen.Probed, o.answers = now, answers; answers {
 		o.seen.Heard = now
@@ -133,7 +146,7 @@ func (o *Observer) Testify(r Request) Testimony {
 	if o.seen.Heard == 0 {
 		return Testimony{Answers: true}
 	}
-	return Testimony{o.answers, now - o.seen.Heard, max(0, o.seen.Away-now)}
+	return Testimony{o.answers, now - o.seen.Heard, max(0, o.seen.Away-now), o.seen.Unwritten(now)}
 }
 
 // Serve answers the other servers of the ring on l until ctx ends.
@@ -202,10 +215,17 @@ func (o *Observer) answer(conn net.Conn, ring Ring) error {
 	if err != nil {
 		return err
 	}
-	message, _ := binary.Append(nil, binary.BigEndian, o.Testify(Request(request[nonceSize])))
+	view := o.Testify(Request(request[nonceSize]))
+	message, _ := binary.Append(nil, binary.BigEndian, shortTestimony{view.Answers, view.Silence, view.Away})
 	fromManager := conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap() == ring.Servers[Manager-1].Address
-	if err := e.send(message); err != nil || Request(request[nonceSize]) != Tell || !fromManager {
+	if err := e.send(message); err != nil {
 		return err
+	}
+	if Request(request[nonceSize]) != Tell {
+		return e.send(binary.BigEndian.AppendUint64(nil, uint64(view.Unwritten)))
+	}
+	if !fromManager {
+		return nil
 	}
 	if message, err = e.receive(2); err == nil {
 		message, err = e.receive(int(binary.BigEndian.Uint16(message)))
@@ -214,16 +234,21 @@ func (o *Observer) answer(conn net.Conn, ring Ring) error {
 	if err != nil || json.Unmarshal(message, &health) != nil {
 		return err
 	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.seen.Health, o.seen.Told = health, o.Clock()
+	o.NoteReport(health)
 	return nil
 }
 
-// Tell sends the manager's health to the standby. It returns ErrDenied if the standby is taking over.
-func (s *Spec) Tell(ctx context.Context, h Health) error {
+// NoteReport records a report of the manager.
+func (o *Observer) NoteReport(h Health) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.seen.noteReport(h, o.Clock())
+}
+
+// Tell sends the manager's health to the standby or the witness. It returns ErrDenied if a failover has begun.
+func (s *Spec) Tell(ctx context.Context, to Role, h Health) error {
 	text, _ := json.Marshal(h)
-	_, err := s.Call(ctx, Standby, Tell, binary.BigEndian.AppendUint16(nil, uint16(len(text))), text)
+	_, err := s.Call(ctx, to, Tell, binary.BigEndian.AppendUint16(nil, uint16(len(text))), text)
 	return err
 }
 
@@ -238,7 +263,7 @@ func (s *Spec) Call(ctx context.Context, to Role, r Request, more ...[]byte) (*T
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	e, t := &exchange{conn, s.Key, make([]byte, nonceSize)}, &Testimony{}
+	e, t := &exchange{conn, s.Key, make([]byte, nonceSize)}, &shortTestimony{}
 	if _, err := io.ReadFull(conn, e.said); err != nil {
 		return nil, err
 	}
@@ -255,7 +280,14 @@ func (s *Spec) Call(ctx context.Context, to Role, r Request, more ...[]byte) (*T
 	if err != nil || t.Away == denied {
 		return nil, cmp.Or(err, ErrDenied)
 	}
-	return t, nil
+	view := &Testimony{Answers: t.Answers, Silence: t.Silence, Away: t.Away}
+	if r == Tell {
+		return view, nil
+	}
+	if message, err := e.receive(8); err == nil { // An earlier version has closed the connection.
+		view.Unwritten = time.Duration(binary.BigEndian.Uint64(message))
+	}
+	return view, nil
 }
 
 // Caller returns Call with a context.

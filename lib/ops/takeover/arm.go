@@ -179,7 +179,7 @@ func Arm(here *setup.Host, witness string, broken *bool, limit time.Duration) er
 	}
 	here.Notef("automatic failover is armed: %s takes over %s after this manager is lost, with %s as the witness", c.standby.Name, human.Duration(c.Config.Standby.FailoverDelay), node.Name)
 	if armed.Broken {
-		here.Notef("it also powers this manager off and takes over if MariaDB cannot be restarted here, or a disk turns read-only")
+		here.Notef("it also powers this manager off and takes over if MariaDB cannot be restarted here, or writes fail or hang for a minute")
 	}
 	if c.Config.Standby.FailoverDelay >= time.Minute {
 		here.Notef("to be back within about half a minute: iwx-cluster-setup config set standby.failover_delay=15s")

@@ -14,13 +14,12 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/site/job"
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/host"
-	"iwx/lib/sys/lists"
+	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
 
-// Monitor watches the manager's own disks and MariaDB, and reports to the standby. It is stored below /run, because a
-// daemon cannot open its state on a read-only disk.
+// Monitor watches the manager's own disks and MariaDB, and reports to the standby and the witness. It is stored below
+// /run, because a daemon cannot open its state on a read-only disk.
 type Monitor struct {
 	Spec      failover.Spec
 	Automatic bool // a broken manager is to be replaced
@@ -31,8 +30,10 @@ type Monitor struct {
 	Health    failover.Health
 	Wanted    time.Duration // when the standby last said that it is taking over, by job.Clock; 0 if it is not
 
-	server *local.Server
-	db     *database.Replica
+	server    *local.Server
+	db        *database.Replica
+	writer    testWriter
+	logReader *logReader
 }
 
 // sealLimit is how long MariaDB stays sealed for a standby that has stopped answering.
@@ -57,28 +58,49 @@ func (m *Monitor) Follow(c *desired.Cluster, databases bool, now time.Time) {
 	m.Paused = wait.Left(c.Failover.PausedUntil, failover.MaxPause, now) > 0
 }
 
-// ReportReadOnly makes one check for a daemon that may be unable to start, if the disk with the state is read-only.
-// systemd keeps starting that daemon, so the standby still hears from it.
-func ReportReadOnly(ctx context.Context, s *local.Server) {
+// ReportAtStart is called before a daemon opens the state, which it may never get past. If the disks work, it signs off
+// until the daemon makes its own checks. Otherwise it makes one check: systemd keeps starting the daemon, so the standby
+// still learns what is wrong.
+func ReportAtStart(ctx context.Context, s *local.Server) {
 	s.Identity = &cluster.Identity{}
-	if m := OpenMonitor(s); m.Automatic && host.IsReadOnly(s.Lib) {
-		_ = m.Check(ctx, slog.New(slog.DiscardHandler)) // The daemon's own error says more.
+	m := OpenMonitor(s)
+	if !m.Automatic {
+		return
+	}
+	var v failover.Vitals
+	m.writer.run(ctx, vitalDirectories(s, m.Shares), nil, &v)
+	if v.Writes.Failure == "" {
+		m.SignOff(ctx)
+		return
+	}
+	_ = m.Check(ctx, slog.New(slog.DiscardHandler)) // The daemon's own error says more.
+}
+
+// SignOff tells the standby and the witness to expect no test writes until the next report.
+func (m *Monitor) SignOff(ctx context.Context) {
+	if m.Spec.Armed() {
+		_ = m.tell(ctx, failover.Health{}) // A server that is out of reach stops expecting them by itself.
 	}
 }
 
-// Check updates Health, and tells the standby if failover is armed. With Automatic, it also restarts a broken MariaDB,
-// or seals it while the standby is taking over.
+// tell sends a report to the standby and the witness, and returns the standby's answer.
+func (m *Monitor) tell(ctx context.Context, health failover.Health) error {
+	roles := []failover.Role{failover.Standby, failover.Witness}
+	answers := panics.Each(len(roles), len(roles), func(i int) error { return m.Spec.Tell(ctx, roles[i], health) })
+	return answers[0]
+}
+
+// Check updates Health, and tells the standby and the witness if failover is armed. With Automatic, it also makes the
+// test writes, and restarts a broken MariaDB, or seals it while the standby is taking over.
+//
+// It may block if the disk with iwx's own files hangs. The missing reports then speak for themselves.
 func (m *Monitor) Check(ctx context.Context, log *slog.Logger) (err error) {
-	var v failover.Vitals
-	readOnly, full := checkDisks(m.server, m.Shares)
 	var watchErr error
 	if m.Databases && m.Automatic {
 		watchErr = m.db.NoticeStops(ctx)
 	}
-	if m.Databases && (m.Spec.Armed() || readOnly != "") {
-		v = m.db.Examine(ctx)
-	}
-	if v.ReadOnly, v.Full, v.Paused = readOnly, full, m.Paused; ctx.Err() != nil {
+	v := m.examine(ctx)
+	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	if request := failover.DatabaseUp; m.Databases && m.Spec.Armed() {
@@ -91,23 +113,26 @@ func (m *Monitor) Check(ctx context.Context, log *slog.Logger) (err error) {
 	switch wanted := m.Wanted != 0 && job.Clock()-m.Wanted < sealLimit; {
 	case wanted && m.Health.Sealed:
 		health = m.Health
-	case wanted && health.Due():
-		log.Warn("the standby is taking over", "reason", health.Fault)
+	case wanted && (health.Due() || health.Writes.Lasting):
+		log.Warn("the standby is taking over", "reason", health.Cause())
 		if m.Databases {
-			err = m.db.Seal(ctx, health.ReadOnly)
+			err = m.db.Seal(ctx, health.ReadOnly || health.Writes.Disk)
 		}
 		health.Sealed = err == nil
+		m.logReader = nil // Only a reading that begins after the seal is final.
 	case restart && m.Automatic:
 		log.Warn("restarting MariaDB", "frozen", v.PID != 0)
 		err = m.db.Restart(ctx, v.PID)
 	}
-	if m.Databases && (health.ReadOnly || health.Lasting && health.Veto.Reason == "") {
-		health.Log = m.db.LogEnd()
+	if m.Databases && (health.ReadOnly || (health.Lasting || health.Writes.Lasting) && health.Veto.Reason == "") {
+		health.Log = m.readLogEnd(ctx, health.Writes.Disk)
 	}
-	if m.History, m.Health = history, health; !m.Automatic {
+	m.History, m.Health = history, health
+	if !m.Automatic {
+		m.SignOff(ctx)
 		return atomicfile.Remove(monitorFile(m.server))
 	}
-	if answer := m.Spec.Tell(ctx, health); answer == nil {
+	if answer := m.tell(ctx, health); answer == nil {
 		m.Wanted = 0
 	} else if errors.Is(answer, failover.ErrDenied) {
 		m.Wanted = job.Clock()
@@ -115,17 +140,51 @@ func (m *Monitor) Check(ctx context.Context, log *slog.Logger) (err error) {
 	return errors.Join(err, watchErr, atomicfile.WriteJSON(monitorFile(m.server), m))
 }
 
-// checkDisks returns a directory on a read-only disk and one on a full disk, among the state, the databases and dirs.
-func checkDisks(s *local.Server, dirs []string) (readOnly, full string) {
-	all := lists.Map(dirs, func(dir string) string { return filepath.Join("/", s.Root, dir) })
-	for _, dir := range append(all, database.ReplicaOf(s).Directory(), s.Lib) {
-		if disk, err := host.FilesystemOf(dir); dir == "" || err == nil && !disk.Local {
-			continue
-		} else if host.IsReadOnly(dir) {
-			readOnly = dir
-		} else if err == nil && disk.Full() {
-			full = dir
+// examine returns the manager's vitals.
+func (m *Monitor) examine(ctx context.Context) (v failover.Vitals) {
+	if !m.Automatic {
+		readOnly, full := checkDisks(m.server, m.Shares)
+		if m.Databases && (m.Spec.Armed() || readOnly != "") {
+			v = m.db.Examine(ctx)
 		}
+		v.ReadOnly, v.Full, v.Paused = readOnly, full, m.Paused
+		return v
 	}
-	return readOnly, full
+	var commit func() error
+	if m.Databases {
+		v = m.db.Examine(ctx)
+		commit = func() error { return m.db.TestWrite(ctx) }
+	}
+	v.Paused, v.Writes.Regular = m.Paused, true
+	m.writer.run(ctx, vitalDirectories(m.server, m.Shares), commit, &v)
+	return v
+}
+
+// logReader reads the end of the binary log in the background.
+type logReader struct {
+	slowTask
+	db  *database.Replica
+	end failover.LogEnd
+}
+
+// readLogEnd returns the end of the binary log. It does not wait long for a disk that is failing.
+func (m *Monitor) readLogEnd(ctx context.Context, diskFails bool) failover.LogEnd {
+	if m.logReader == nil {
+		m.logReader = &logReader{db: database.ReplicaOf(m.server)}
+	}
+	reader := m.logReader
+	reader.start(func() error {
+		reader.end = reader.db.LogEnd()
+		return nil
+	})
+	limit := failover.WriteSuspect / 2
+	if diskFails {
+		limit = testPatience
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	if err := reader.wait(ctx); err != nil {
+		return failover.LogEnd{Error: "cannot read the binary log: " + err.Error()}
+	}
+	return reader.end
 }

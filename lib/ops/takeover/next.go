@@ -86,6 +86,10 @@ type Facts struct {
 	Missed  bool            // the manager answered in this run, and then missed a request
 	Health  failover.Health // as the manager has reported it
 
+	// Unwritten is set in an automatic failover if the standby and the witness have both seen no test write of the manager
+	// pass for failover.WriteLimit.
+	Unwritten bool
+
 	Name      string // of this server
 	Manager   netip.AddrPort
 	Spec      standby.Spec
@@ -123,7 +127,7 @@ func Next(f Facts) Step {
 // fencesBroken reports whether the manager is running, but is broken and has to be fenced. A switchover needs a disk that
 // can record it, and an administrator in case it fails.
 func (f Facts) fencesBroken() bool {
-	return f.Phase != Released && !f.Fenced && (f.Health.ReadOnly || f.Automatic && f.Health.Fault != "")
+	return f.Phase != Released && !f.Fenced && (f.Health.ReadOnly || f.Automatic && f.Health.Fault != "" || f.Unwritten)
 }
 
 // switches reports whether this is a switchover.
@@ -201,7 +205,7 @@ func nextInFailover(f Facts) Step {
 	}
 	switch {
 	case f.Last == Probe && f.fencesBroken():
-		return Step{Action: OpenBackup, Reason: "the manager is broken, so this is a failover", Warning: f.Health.Fault + ", so the manager has to be powered off"}
+		return Step{Action: OpenBackup, Reason: "the manager is broken, so this is a failover", Warning: f.Health.Cause() + ", so the manager has to be powered off"}
 	case f.Last == Probe:
 		return step(OpenBackup, "the manager is not responding, so this is a failover")
 	case f.Last == OpenBackup:

@@ -244,7 +244,7 @@ func (p *promotion) probe() (err error) {
 	if p.known.Automatic {
 		limit = briefProbe
 	}
-	if p.known.Health, err = p.reportedHealth(); err != nil || p.known.fencesBroken() {
+	if err := p.readReports(); err != nil || p.known.fencesBroken() {
 		return err
 	}
 	if p.known.Automatic && !p.kernelAnswers() {

@@ -222,6 +222,8 @@ func (j *Journal) note(e event, dir *place) {
 		return
 	case strings.HasSuffix(dir.path, site.SelfTestScratch): // The standby would copy it every second.
 		return
+	case int(e.pid) == os.Getpid() && strings.HasPrefix(e.name, "#"): // The daemon's test writes go to files without a name.
+		return
 	case dir.path != "":
 		j.pending.add(filepath.Join(dir.path, e.name), changed)
 	case dir.Nlink > 0: // elsewhere on the file system

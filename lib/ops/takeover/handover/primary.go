@@ -121,13 +121,19 @@ func (p *Primary) KeepWritable(ctx context.Context) error {
 func (p *Primary) Monitor(ctx context.Context) error {
 	monitor := takeover.OpenMonitor(p.Server)
 	pause := func(error) time.Duration {
-		if monitor.Automatic && monitor.Health.Fault != "" {
+		if monitor.Automatic && (monitor.Health.Fault != "" || monitor.Health.Writes.Lasting) {
 			return time.Second
 		}
 		return databaseCheck
 	}
+	defer func() {
+		if p.Role.Lifetime.Err() != nil { // A daemon that ends with an error may do so because of its disk.
+			monitor.SignOff(context.WithoutCancel(ctx))
+		}
+	}()
 	return daemon.Repeat(ctx, p.Log, "cannot check this manager's health", pause, func(ctx context.Context) error {
 		if p.Role.CheckServing() != nil {
+			monitor.SignOff(ctx)
 			return nil
 		}
 		here, before := p.Server.Latest(), monitor.Health

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"iwx/lib/cluster/failover"
-	"iwx/lib/cluster/standby"
 	"iwx/lib/converge"
 	"iwx/lib/local"
 	"iwx/lib/local/teardown"
@@ -215,14 +214,15 @@ func (d *decider) decide(ctx context.Context) error {
 		return nil
 	}
 	f := failover.Facts{Delay: spec.Delay, Answers: view.Answers, Away: view.Away, Trying: d.trying.Load(), Health: d.health()}
-	works := f.Answers && f.Health.Fault == ""
+	f.Unseen = view.Unwritten
+	works := f.Works()
 	f.Paused = wait.Left(spec.PausedUntil, failover.MaxPause, now)+wait.Left(failover.LocalPause(d.Server.Run), failover.MaxPause, now) > 0
 	pause := map[failover.State]time.Duration{failover.Ready: checkSeldom, failover.NotReady: checkOften, failover.Paused: checkOften, failover.Refused: checkOften}[d.saved.Decision.State]
 	outage := d.observer.Load().Observed().Outage
 	if f.Answers && !works {
 		pause = checkOften
 	}
-	if outage.First == d.outage.First && f.Health == d.facts.Health && f.Answers == d.facts.Answers && f.Paused == d.facts.Paused && job.Clock()-d.facts.Now < pause {
+	if outage.First == d.outage.First && f.Health == d.facts.Health && f.Answers == d.facts.Answers && works == d.facts.Works() && f.Paused == d.facts.Paused && job.Clock()-d.facts.Now < pause {
 		if f.Answers {
 			d.saved.Memory.Heard = job.Clock() - view.Silence
 		}
@@ -237,20 +237,7 @@ func (d *decider) decide(ctx context.Context) error {
 	f.Now, d.outage = job.Clock(), outage
 	memory, decision := failover.Decide(d.saved.Memory, f)
 	if decision.State == failover.Ready || decision.State == failover.Promote || f.Answers && !works && !f.Trying { // only then is it worth asking MariaDB
-		f.Unfit = failover.ProblemOf(d.checkFit(ctx, &spec, f.Answers, memory.Heard))
-		if report := d.Report(); f.Answers { // the test cannot be repeated once the manager is lost; the fence decides then
-			if d.saved.Unfit = f.Unfit; report.Tested == "" && spec.Fence.Check() == nil {
-				report.Fence.Reason = "the fence has not been tested yet"
-			}
-			f.Unfit = cmp.Or(report.Fence, f.Unfit)
-		}
-		f.Unfit = cmp.Or(f.Unfit, d.saved.Unfit) // a replica that had lost touch looks like any other now
-
-		// A broken manager's log says more than the replica's connection.
-		if f.Answers && f.Health.Lasting && f.Health.Veto.Reason == "" {
-			f.Unfit = failover.ProblemOf(d.checkSuccessor(ctx, f.Health))
-			f.Unfit, d.saved.Unfit = cmp.Or(f.Unfit, d.Report().Fence), cmp.Or(f.Unfit, d.saved.Unfit)
-		}
+		f.Unfit = d.findObstacle(ctx, &spec, f, memory.Heard)
 		memory, decision = failover.Commit(d.saved.Memory, f, spec.Caller(ctx))
 	}
 	if ctx.Err() != nil {
@@ -270,41 +257,11 @@ func (d *decider) decide(ctx context.Context) error {
 	return d.saved.Write(d.Server.Run)
 }
 
-// checkFit fails unless this server could replace the manager, which last answered at heard, by job.Clock.
-func (d *decider) checkFit(ctx context.Context, spec *failover.Spec, answers bool, heard time.Duration) error {
-	if err := spec.Fence.Check(); err != nil {
-		return err
-	}
-	mirror := standby.Of(d.Keeper.Desired())
-	if mirror == nil {
-		return fault.New(fault.Failed, "this server is no longer the standby")
-	}
-	now, clock := d.Server.Now(), job.Clock()
-	running, ran := answers, heard
-	if d.outage.Covers(d.saved.Connected, heard) {
-		running, ran = false, d.saved.Connected
-	}
-	err := takeover.CheckReplicaFit(ctx, d.Server, *mirror, running, now.Add(ran-clock), now)
-	if err == nil && running {
-		d.saved.Connected = clock
-	}
-	return cmp.Or(takeover.CheckFit(d.Server, *mirror, now.Add(heard-clock), now), err)
-}
-
-// checkSuccessor fails unless this server could replace a broken manager without losing anything.
-func (d *decider) checkSuccessor(ctx context.Context, h failover.Health) error {
-	mirror := standby.Of(d.Keeper.Desired())
-	contact, err := d.Server.Store.Contact(ctx)
-	if err != nil || mirror == nil {
-		return cmp.Or(err, fault.New(fault.Failed, "this server is no longer the standby"))
-	}
-	return cmp.Or(takeover.CheckSuccessor(ctx, d.Server, *mirror, h.Log, checkOften), takeover.CheckFit(d.Server, *mirror, contact.AnsweredAt, d.Server.Now()))
-}
-
 // act starts a failover, or follows one that was started. It returns the decision to report.
 func (d *decider) act(ctx context.Context, spec *failover.Spec, decision failover.Decision, works bool) failover.Decision {
 	refused := func(err error) failover.Decision {
-		return failover.Decision{State: failover.Refused, Problem: failover.Problem{Reason: failover.ProblemOf(err).Reason, Hint: failover.ByHand}}
+		problem := failover.Problem{Reason: failover.ProblemOf(err).Reason, Hint: failover.ByHand}
+		return failover.Decision{State: failover.Refused, Problem: problem, Cause: decision.Cause}
 	}
 	attempt, err := takeover.ReadAttempt(d.Server)
 	running := false
@@ -334,7 +291,7 @@ func (d *decider) act(ctx context.Context, spec *failover.Spec, decision failove
 	case attempt == nil && err == nil, decision.State == failover.Promote:
 		return decision
 	case running || ctx.Err() != nil:
-		return failover.Decision{State: failover.Running, Problem: failover.Problem{Reason: "see journalctl -u iwx-failover"}}
+		return failover.Decision{State: failover.Running, Problem: failover.Problem{Reason: "see journalctl -u iwx-failover"}, Cause: decision.Cause}
 	case works:
 		_ = atomicfile.Remove(d.Server.Paths.Failover)
 		return decision
