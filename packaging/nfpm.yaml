@@ -43,7 +43,7 @@ overrides:
     depends:
       - default-systemd-sysusers | systemd-sysusers
       - default-systemd-tmpfiles | systemd-tmpfiles
-    recommends: [cron | cron-daemon, nfs-common, openssl]
+    recommends: [cron | cron-daemon, default-dbus-system-bus | dbus-system-bus, nfs-common, openssl]
     suggests: [nfs-kernel-server, corosync, haproxy, restic, rsync]
     scripts:
       preinstall: scripts/deb/preinst

@@ -115,6 +115,9 @@ type RebootStatus struct {
 
 	Upgrades bool   `json:"upgrades,omitempty"` // it has iwx-node upgrade; false from an earlier version
 	Replaced string `json:"replaced,omitempty"` // its services that run replaced code, one line
+
+	Shutdowns bool `json:"shutdowns,omitempty"` // it can take over from a manager that shuts down; false from an earlier version
+	Stopping  bool `json:"stopping,omitempty"`  // it is shutting down
 }
 
 // MirrorStatus describes the standby's mirror of the shares.
@@ -391,6 +394,14 @@ type PulseRequest struct {
 type PulseAnswer struct {
 	// Out is what the node tells an external balancer; see lb.View.EndpointAnswers.
 	Out map[string]string `json:"out,omitempty"`
+
+	Grace *Grace `json:"grace,omitempty"` // only for a pulse with Leaving
+}
+
+// Grace is how long a node keeps serving after it has announced its shutdown.
+type Grace struct {
+	Notice time.Duration `json:"notice"` // until it gets no new connections
+	Drain  time.Duration `json:"drain"`  // at most, for the open ones to end
 }
 
 // TrafficRequest has the requests for sites that a node has counted on some days. Sending one twice is

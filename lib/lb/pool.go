@@ -94,7 +94,7 @@ type member struct {
 	verdict    health.Verdict
 	selfTest   Block
 	grade      grade
-	incomplete bool   // Server.Broken or Outdated applies, so it can still finish its open connections
+	incomplete bool   // Server.Broken or Outdated applies, or it is leaving, so it can still finish its open connections
 	barred     bool   // it may not be added yet, or cannot be reached
 	reason     string // why it should get no new connections although its checks pass
 	weight     int    // by the policy
@@ -156,6 +156,8 @@ func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
 	m := &member{Server: s, selfTest: s.SelfTest[p.proxiable().Name], weight: p.Weight(s.ID), draining: v.Setup.drains(p, s.ID)}
 	m.reason = cmp.Or(s.Unfit, s.Broken[p.Service], s.Unready, m.selfTest.Reason)
 	switch {
+	case s.Pulse != nil && s.Pulse.Leaving:
+		m.grade, m.incomplete, m.reason = broken, true, "it is shutting down"
 	case s.Broken[p.Service] != "":
 		m.grade, m.incomplete = broken, true
 	case s.Outdated != "" && p.Check.Kind.Web():

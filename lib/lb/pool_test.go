@@ -34,7 +34,7 @@ func scene(nodes int) *View {
 }
 
 // The letters of a story are the states of members: up, hard down, softly down, unknown, starting
-// (half way), not up yet, lacking the latest sites, unready, unfit, drained, weight 0. A capital letter means that the engine has the
+// (half way), not up yet, lacking the latest sites, unready, unfit, drained, weight 0, shutting down (x). A capital letter means that the engine has the
 // member; Z is up, and still has weight 0 there.
 func (v *View) tell(story string) *View {
 	p := &v.Setup.Policies[0]
@@ -60,6 +60,8 @@ func (v *View) tell(story string) *View {
 			s.Broken = map[string]string{p.Service: "php8.2-fpm does not run"}
 		case "b":
 			verdict.State, s.Broken = health.Down, map[string]string{p.Service: "php8.2-fpm does not run"}
+		case "x":
+			s.Pulse = &health.Pulse{Leaving: true}
 		case "o":
 			s.Broken = map[string]string{"another": "php8.2-fpm does not run"}
 		case "n":
@@ -122,6 +124,8 @@ func TestManyOutdated(t *testing.T) {
 func TestDesired(t *testing.T) {
 	for _, tt := range []struct{ name, story, want string }{
 		{"all up", "UUU", "manager=100 web1=100 web2=100"},
+		{"one shuts down, and keeps its connections", "UUX", "manager=100 web1=100 web2=0"},
+		{"the last one serves until it is off", "HHX", "web2=100"},
 		{"one refused", "UUH", "manager=100 web1=100"},
 		{"all but one refused", "HUH", "web1=100"},
 		{"all refused: the manager", "HHH", "manager=100 | manager"},

@@ -151,6 +151,7 @@ func (d *daemonBase) commonDuties() []daemon.Member {
 		duty("reloads", d.reloader.Run),
 		d.periodic("old processes", daemon.Every(time.Second).OnError(10*time.Second), d.reloader.EndOld, "cannot end old web server processes"),
 		d.periodic("units", daemon.Every(time.Second).OnError(time.Minute), units.Check, "cannot run the PHP of sites"),
+		duty("shutdown guard", d.guard.Run),
 		duty("purges", d.purges.Listen),
 		d.periodic("pipes", daemon.Every(time.Second), pipes.Check, "cannot unblock web server workers"),
 		d.periodic("packages", daemon.Every(5*time.Second), (&maintenance.Watcher{Paths: s.Paths}).Check, "cannot check for replaced code"),

@@ -95,7 +95,7 @@ func (d *daemonBase) newRules(c *cli.Context) (*cluster.Manager, error) {
 		Store: d.Store, Signer: &cluster.Keys{CA: ca, Log: logKey, Cluster: d.Identity.ClusterID, Now: c.Now},
 		Identity: d.Identity, Facts: facts,
 		Version: suite.Version, Now: c.Now, Log: d.log,
-		Pulse: balancer.ForwardPulse(d.Paths, d.log), OpenBackup: d.Shelf().Open,
+		Pulse: balancer.ForwardPulse(d.Server, d.log), OpenBackup: d.Shelf().Open,
 		SiteCertificate: d.Store.SiteCertificate, MailDirectory: d.Store.Mail,
 	}
 	rules.Health.Store(&takeover.OpenMonitor(d.Server).Health)
@@ -123,6 +123,7 @@ func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 	}}
 	m.profiles = &desired.Profiles{Lifetime: c, Server: s, Rules: rules, Keeper: d.keeper}
 	m.role = &handover.Role{Lifetime: c, Server: s, Log: log, Rules: rules, Profiles: m.profiles, Tool: d.toolCommand, CountRequests: m.traffic.Count}
+	d.guard.Switching = func() bool { return m.role.CheckServing() != nil }
 	m.lookout = &handover.Lookout{Server: s, Log: log, Rules: rules, Role: m.role}
 	m.shares = &mirror.Shares{Server: s, Log: log, Cluster: m.profiles.Last}
 	m.backup = &setup.EarlyBackup{Server: s, Log: log, Due: wait.NewSignal()}

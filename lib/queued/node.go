@@ -106,7 +106,9 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 		n.mounts.SetEpoch(epoch)
 		n.link.Heard(epoch)
 	}
-	n.pulse = balancer.NodePulse(s, d.keeper, n.client, instance)
+	exit := &balancer.Exit{}
+	d.guard.Pools, d.guard.Changed = exit, changed
+	n.pulse = balancer.NodePulse(s, d.keeper, n.client, instance, exit)
 	n.pulse.Log, n.pulse.Alive, n.pulse.SelfTest = log, d.watchdog.Worker("pulse", stuckAfter).Alive, d.selfTest.Latest
 	n.reporter = &replay.Reporter{
 		Manager: n.client, Replayer: n.replayer, Profile: d.keeper, Mounts: n.mounts, Facts: n.facts, Instance: instance, Log: d.log,

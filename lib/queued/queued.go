@@ -16,6 +16,7 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/ops/appliers"
+	"iwx/lib/ops/node/maintenance"
 	"iwx/lib/ops/sites/purge"
 	"iwx/lib/ops/sites/reload"
 	"iwx/lib/ops/sites/upkeep"
@@ -58,6 +59,7 @@ func Run(c *cli.Context, once bool) error {
 			if err != nil {
 				return err
 			}
+			defer d.guard.Close() // A shutdown also waits for GiveUp.
 			err = m.serve(c)
 			if successor, readErr := m.Store.Successor(c); readErr == nil && successor != nil && !successor.Switching() {
 				return m.role.GiveUp(c, successor)
@@ -93,6 +95,7 @@ type daemonBase struct {
 	reloader    *reload.Reloader
 	purges      *purge.Relay
 	selfTest    *upkeep.SelfTester
+	guard       *maintenance.Guard
 }
 
 // daemonName is the name of the daemon's unit, for its panic count.
@@ -141,6 +144,7 @@ func begin(c *cli.Context, s *local.Server) (*daemonBase, error) {
 	d.reloader = &reload.Reloader{Server: s, Log: d.log, Keeper: d.keeper, Turns: turns}
 	d.purges = &purge.Relay{Server: s, Log: d.log}
 	d.selfTest = &upkeep.SelfTester{Server: s, Log: d.log, Keeper: d.keeper, Mounts: d.mounts.Health}
+	d.guard = &maintenance.Guard{Server: s, Log: d.log}
 	return d, nil
 }
 

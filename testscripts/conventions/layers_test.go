@@ -95,6 +95,7 @@ func drivers() map[string]string {
 		"github.com/coreos/go-systemd/v22/dbus":    "lib/sys/systemd",
 		"github.com/coreos/go-systemd/v22/journal": "lib/sys/daemon",
 		"github.com/prometheus":                    "lib/ops/metrics",
+		"github.com/coreos/go-systemd/v22/login1":  "lib/sys/systemd",
 		"github.com/godbus/dbus":                   "lib/sys/systemd",
 		"filippo.io/age":                           "lib/cluster/statebackup",
 		"github.com/cloudflare/ipvs":               "lib/lb/ipvs",

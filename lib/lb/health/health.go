@@ -124,6 +124,8 @@ type Pulse struct {
 	// Busy has the domains of the sites whose workers have recently all been busy: true while they still are.
 	Busy map[string]bool `json:"busy,omitempty"`
 
+	Leaving bool `json:"leaving,omitempty"` // the server is about to shut down
+
 	SelfTest *SelfTest `json:"self_test,omitempty"` // nil from a server that has nothing to test, or an earlier version
 }
 

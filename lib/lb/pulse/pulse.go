@@ -38,7 +38,7 @@ func (w *Watch) Empty() bool { return len(w.Ports) == 0 && len(w.VIPs) == 0 }
 func Equal(a, b *health.Pulse) bool {
 	return slices.Equal(a.Listening, b.Listening) && slices.Equal(a.Stalled, b.Stalled) &&
 		slices.Equal(a.OnLo, b.OnLo) && slices.Equal(a.AnswersARP, b.AnswersARP) && maps.Equal(a.Broken, b.Broken) &&
-		maps.Equal(a.Busy, b.Busy) && a.SelfTest.Same(b.SelfTest)
+		maps.Equal(a.Busy, b.Busy) && a.SelfTest.Same(b.SelfTest) && a.Leaving == b.Leaving
 }
 
 // Reader reads pulses, in the network namespace of the thread that calls Read first. The zero

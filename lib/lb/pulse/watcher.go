@@ -25,6 +25,7 @@ type Watcher struct {
 	Drained  func() (map[string]int, []string)                   // returns Pulse.Drained and Unasked; called once a second; may be nil
 	Busy     func() map[string]bool                              // returns Pulse.Busy; may be nil
 	SelfTest func() *health.SelfTest                             // may be nil
+	Leaving  func() bool                                         // returns Pulse.Leaving; may be nil
 	Report   func(ctx context.Context, pulse health.Pulse) error // gets a deadline; called by one goroutine
 	Alive    func()                                              // called before and after each reading; may be nil
 	Now      func() time.Time
@@ -106,6 +107,9 @@ func (w *Watcher) readAndReport(ctx context.Context) error {
 	}
 	if w.Busy != nil {
 		pulse.Busy = w.Busy()
+	}
+	if w.Leaving != nil {
+		pulse.Leaving = w.Leaving()
 	}
 	every := reportEvery
 	if w.SelfTest != nil {

@@ -17,14 +17,13 @@ import (
 	"iwx/lib/ops/balancer/control"
 	"iwx/lib/site/running"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
 
 // NodePulse returns the watcher that sends the state of a node's listening sockets to the manager. The caller sets its
 // Log, Alive and SelfTest.
-func NodePulse(s *local.Server, keeper *converge.Keeper, manager *api.Client, instance string) *pulse.Watcher {
+func NodePulse(s *local.Server, keeper *converge.Keeper, manager *api.Client, instance string, exit *Exit) *pulse.Watcher {
 	var version string
 	var watch pulse.Watch // the sockets in the profile of that version
 	return &pulse.Watcher{
@@ -43,8 +42,10 @@ func NodePulse(s *local.Server, keeper *converge.Keeper, manager *api.Client, in
 			}
 			// The journal may be a moment behind the keeper. The next call then reads it again.
 			version, watch = saved.Desired.Version, watched
+			exit.ports.Store(&watched.Ports)
 			return watch, nil
 		},
+		Leaving: exit.leaving.Load,
 		Broken:  func() map[string]string { return whyBroken(s.Root) },
 		Drained: endpoint.Files(s.Health).Drained,
 		Busy:    running.On(s.Root).BusySites,
@@ -52,6 +53,7 @@ func NodePulse(s *local.Server, keeper *converge.Keeper, manager *api.Client, in
 			answer, err := manager.Pulse(ctx, &cluster.PulseRequest{Instance: instance, Pulse: p})
 			if err == nil {
 				pulse.SaveVerdict(s.Paths, answer.Out)
+				exit.grace.Store(answer.Grace)
 			}
 			return err
 		},
@@ -60,15 +62,19 @@ func NodePulse(s *local.Server, keeper *converge.Keeper, manager *api.Client, in
 
 // ForwardPulse returns the manager's handler for pulses, which passes them on to iwx-lb daemon if that runs. A pulse may
 // get lost, since the node repeats it within seconds.
-func ForwardPulse(paths host.Paths, log *slog.Logger) func(context.Context, string, health.Pulse) cluster.PulseAnswer {
+func ForwardPulse(s *local.Server, log *slog.Logger) func(context.Context, string, health.Pulse) cluster.PulseAnswer {
 	return func(ctx context.Context, id string, p health.Pulse) cluster.PulseAnswer {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		out, err := control.SendPulse(ctx, paths.Balance, control.Pulse{Server: id, Pulse: p})
+		out, err := control.SendPulse(ctx, s.Balance, control.Pulse{Server: id, Pulse: p})
 		if err != nil && fault.CodeOf(err) != fault.Busy {
 			log.Warn("cannot forward a node's report of its listening sockets", "node", id, "error", err)
 		}
-		return cluster.PulseAnswer{Out: out}
+		answer := cluster.PulseAnswer{Out: out}
+		if p.Leaving && err == nil {
+			answer.Grace = graceOf(ctx, s)
+		}
+		return answer
 	}
 }
 

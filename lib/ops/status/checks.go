@@ -49,6 +49,7 @@ func (r *inspection) managerChecks() []check {
 		infallible(r.reportDatabases),
 		r.ask(dnsops.ZoneConditions),
 		infallible(r.reportMaintenance),
+		r.reportShutdown,
 		infallible(r.reportBaseline),
 		r.ask(sitehost.CronConditions),
 		r.reportNetwork,
@@ -109,6 +110,13 @@ func infallible(report func()) check {
 // reportMaintenance reports the reboots and upgrades that servers need, or that are under way.
 func (r *inspection) reportMaintenance() {
 	r.Own = append(r.Own, maintenance.Conditions(r.Ctx, r.Server, r.Nodes)...)
+}
+
+// reportShutdown reports why standby.on_shutdown would have no effect.
+func (r *inspection) reportShutdown() error {
+	list, err := maintenance.ShutdownConditions(r.Ctx, r.Server, &r.Config, r.Nodes)
+	r.Own = append(r.Own, list...)
+	return err
 }
 
 // reportBaseline reports the files of which a new node would get another version than the servers have.

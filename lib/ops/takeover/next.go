@@ -116,10 +116,14 @@ func Next(f Facts) Step {
 			step(TakeInventory, "what is deleted from now on must not come back with the old manager"),
 			step(AwaitNodes, "other nodes may have changes that are not in the backup"),
 			step(Merge, "the changes since the backup are in the nodes' logs"))
+	case f.Phase == Standby && !f.Until.IsZero() && f.Now.After(f.Until):
+		return refuse("", "the manager is shutting down, and has no time left for a switchover")
 	case f.Last == "", f.Last == LockMirror && !f.Answers: // it may have just handed over to an interrupted run
 		return step(Probe, "the manager's response decides between switchover and failover")
 	case f.switches():
 		return nextInSwitchover(f)
+	case f.Phase == Standby && !f.Until.IsZero():
+		return refuse("", "the manager has shut down, or cannot hand over")
 	}
 	return nextInFailover(f)
 }

@@ -65,6 +65,7 @@ const (
 
 func TestNext(t *testing.T) {
 	fenced, dryRun := PromoteOptions{Fenced: true}, PromoteOptions{DryRun: true}
+	inTime, late := PromoteOptions{Until: healthy().Now.Add(time.Minute)}, PromoteOptions{Until: healthy().Now.Add(-time.Second)}
 	for _, tt := range []struct {
 		phase   Phase
 		options PromoteOptions
@@ -84,6 +85,12 @@ func TestNext(t *testing.T) {
 		{Standby, dryRun, "yy", "probe, check host, lock mirror, rehearse, check replica, describe"},
 		{Standby, dryRun, "ynn", "probe, check host, lock mirror, probe, open backup, check host, describe"},
 		{Standby, PromoteOptions{DryRun: true, Fenced: true}, "n", "probe, open backup, check host, check quorum, describe"},
+		{Standby, inTime, "yy", switchover},
+		{Standby, inTime, "n", "probe, refuse"}, // A manager that has shut down is not fenced.
+		{Standby, inTime, "ynn", "probe, check host, lock mirror, probe, refuse"},
+		{Standby, late, "", "refuse"},
+		{Released, late, "n", unfenced},
+		{Installed, late, "", completion},
 		{phase: Released, answers: "n", want: unfenced},
 		{phase: Released, answers: "ynn", want: "probe, check host, lock mirror, " + unfenced},
 		{phase: Released, answers: "yy", want: switchover}, // the manager was restored

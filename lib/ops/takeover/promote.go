@@ -48,6 +48,10 @@ type PromoteOptions struct {
 	Verbose bool // report each step and its reason
 
 	Automatic bool // nobody can be asked, and the manager has just been probed
+
+	// Until is set if the manager is shutting down. Only a switchover is allowed then, and it must have reached the phase
+	// Released by that time.
+	Until time.Time
 }
 
 // promotion is a run of Promote.

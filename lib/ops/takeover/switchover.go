@@ -109,11 +109,12 @@ func (p *promotion) copy(what string, mirror standby.Mirror) (err error) {
 
 // copyMost copies the files while the manager still serves them. The first run scans, which also repairs a damaged mirror.
 // If that takes a while, a second one shows how long visitors would wait: without Force, at most longCopy.
+// A manager that is shutting down cannot wait for a scan, so the mirror then scans only if it has lost track of the changes.
 func (p *promotion) copyMost() error {
 	var took time.Duration
 	for i, limit := range []time.Duration{10 * time.Second, longCopy} {
 		began := p.Now()
-		if err := p.copy("copy the site files", standby.Mirror{Scan: i == 0}); err != nil {
+		if err := p.copy("copy the site files", standby.Mirror{Scan: i == 0 && p.known.Until.IsZero()}); err != nil {
 			return err
 		}
 		if took = p.Now().Sub(began); took <= limit {

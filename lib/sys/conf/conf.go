@@ -102,7 +102,8 @@ type Standby struct {
 	FailoverDelay  time.Duration `toml:"failover_delay" scope:"cluster" default:"3m" min:"5s" max:"1h" doc:"How long the manager must be gone before an automatic failover. If a reboot after a crash takes longer, the manager is fenced and replaced."`
 	FailoverPort   int           `toml:"failover_port" scope:"cluster" default:"2484" min:"1024" max:"65535" doc:"TCP port on which the standby and the witness listen while automatic failover is armed."`
 	AddressCommand string        `toml:"address_command" scope:"cluster" default:"" doc:"Shell command that has your provider route $IWX_ADDRESS to the server $IWX_TARGET. A takeover runs it for the quorum IP and each virtual IP. If empty, they are only announced on the local network."`
-	DrainTimeout   time.Duration `toml:"drain_timeout" scope:"cluster" default:"5s" min:"1s" max:"1m" doc:"How long a switchover, reboot or upgrade waits for open requests."`
+	DrainTimeout   time.Duration `toml:"drain_timeout" scope:"cluster" default:"5s" min:"1s" max:"1m" doc:"How long a switchover, reboot, shutdown or upgrade waits for open requests."`
+	OnShutdown     string        `toml:"on_shutdown" scope:"cluster" default:"none" enum:"none,switchover" doc:"What the manager does before a reboot or a poweroff. With switchover, it waits up to three minutes for the standby to take over, and rejoins as the standby after its boot. With none, the sites are down until it is back. See REBOOTS in iwx-takeover(7)."`
 	Continuous     bool          `toml:"continuous" scope:"cluster" default:"true" doc:"Copy changed files to the standby within seconds. If false, the standby scans all files at each interval."`
 }
 

@@ -15,10 +15,11 @@ type Promote struct {
 	Timeout time.Duration `aliases:"wait-timeout" default:"1m" placeholder:"TIME" help:"How long to wait for the other nodes, which may have newer entries."`
 	DryRun  bool          `help:"Run the checks and show what would be done, without doing it."`
 	Verbose bool          `help:"Print each step and the reason for it."`
+	Until   time.Time     `hidden:"" help:"Only switch over, and give up at this time, as iwx-reboot.service does for a manager that shuts down."`
 }
 
 // Run makes the standby the manager.
 func (v *Promote) Run(c *cli.Context) error {
-	options := takeover.PromoteOptions{Fenced: v.Fenced, Force: v.Force, Timeout: v.Timeout, DryRun: v.DryRun, Verbose: v.Verbose}
+	options := takeover.PromoteOptions{Fenced: v.Fenced, Force: v.Force, Timeout: v.Timeout, DryRun: v.DryRun, Verbose: v.Verbose, Until: v.Until}
 	return onServer(c, func(here *setup.Host) error { return takeover.Promote(here, options) })
 }

@@ -161,6 +161,11 @@ func (v *view) problem(c condition.Condition) error {
 	return fault.Hint(fault.New(fault.Failed, "%s: %s", name, c.Here().Describe(v.Now())), "%s", cmp.Or(c.HintFor([]string{name}), "iwx-node status"))
 }
 
+// isLack reports whether a condition names something that the standby needs to replace the manager.
+func isLack(c condition.Condition) bool {
+	return c.Kind == condition.KindStandby && c.State != nodestatus.StandbyDiffers
+}
+
 // canSwitch fails unless the standby could replace the manager without any loss of service.
 func (v *view) canSwitch() error {
 	n := v.node(v.standby)
@@ -175,9 +180,6 @@ func (v *view) canSwitch() error {
 		if (d.Server == n.ID || d.Server == lb.ManagerID) && d.Who != lb.RebootDrainer {
 			return fault.Hint(fault.New(fault.Failed, "%s is drained, so it cannot take part in a switchover", v.Name(d.Server)), "iwx-lb undrain %s", v.Name(d.Server))
 		}
-	}
-	isLack := func(c condition.Condition) bool {
-		return c.Kind == condition.KindStandby && c.State != nodestatus.StandbyDiffers
 	}
 	if i := slices.IndexFunc(n.Conditions, isLack); i >= 0 && !v.excused(n.Name) {
 		return v.problem(n.Conditions[i])

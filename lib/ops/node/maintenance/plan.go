@@ -6,6 +6,9 @@
 //
 // An upgrade first downloads the updates and installs iwx everywhere, and then gives each server its turn (upgrade.go).
 // The server does its part in a process of its own (stage.go).
+//
+// A plain reboot or poweroff takes the same steps. The daemon's Guard delays it: a node leaves the pools, and a manager
+// with standby.on_shutdown passes a plan to the standby (decide.go, shutdown.go), and rejoins after its boot (resume.go).
 package maintenance
 
 import (
@@ -54,6 +57,11 @@ type Plan struct {
 	Boot      string    `json:"boot,omitempty"`      // the first server's boot ID before its reboot
 	Successor string    `json:"successor,omitempty"` // the standby, during the switchover
 	Passed    time.Time `json:"passed,omitzero"`     // when the plan went to it
+
+	AtShutdown    bool   `json:"at_shutdown,omitempty"`    // the manager is shutting down, and is the only one in Servers
+	SuccessorBoot string `json:"successor_boot,omitempty"` // with AtShutdown, the standby's boot ID
+	Accepted      bool   `json:"accepted,omitempty"`       // this is the standby's copy
+	Rejoining     bool   `json:"rejoining,omitempty"`      // with AtShutdown, the former manager has begun to rejoin
 
 	Step      string `json:"step,omitempty"`
 	Error     string `json:"error,omitempty"` // why it has stopped
@@ -221,10 +229,22 @@ func Start(ctx context.Context, s *local.Server, p *Plan) error {
 // Accept starts the plan that the manager has passed to this standby, unless the manager has stopped waiting for that.
 func Accept(ctx context.Context, s *local.Server, text io.Reader) error {
 	p := &Plan{}
-	if err := json.NewDecoder(text).Decode(p); err != nil || s.Now().Sub(p.Passed) > p.Timeout || checkIdle(s) != nil {
+	if err := json.NewDecoder(text).Decode(p); err != nil {
 		return err
 	}
+	if p.lapsed(s.Now(), host.BootID()) || readGuard(s.Paths).Stopping || checkIdle(s) != nil {
+		return nil
+	}
+	p.Accepted = true
 	return Start(ctx, s, p)
+}
+
+// lapsed reports whether the manager no longer waits for the standby, which has this boot ID, to accept the plan.
+func (p *Plan) lapsed(now time.Time, boot string) bool {
+	if p.AtShutdown {
+		return now.Sub(p.Passed) > acceptLimit || boot != p.SuccessorBoot
+	}
+	return now.Sub(p.Passed) > p.Timeout
 }
 
 // Follow prints the steps of the plan on this server until it ends there, and returns its error. A plan that has

@@ -48,6 +48,9 @@ func Run(ctx context.Context, s *local.Server, open func() (*local.Server, error
 	if r.Current() == "" {
 		return nil
 	}
+	if r.AtShutdown {
+		return r.runAtShutdown(ctx)
+	}
 	err = r.run(ctx)
 	switch {
 	case err == nil && r.Upgrade && r.Successor == "":
@@ -59,11 +62,13 @@ func Run(ctx context.Context, s *local.Server, open func() (*local.Server, error
 	case ctx.Err() != nil:
 		return nil
 	}
-	r.Error = strings.ReplaceAll(fault.Message(err), "\n", "; ")
+	r.Error = oneLine(err)
 	r.Plan.Hint = fmt.Sprintf("%s\nonce that is fixed: %s\nto dismiss this: iwx-node %s --cancel", fault.HintOf(err), r.again(), r.verb())
 	s.Warnf("%s", r.Error)
 	return r.write(s.Paths)
 }
+
+func oneLine(err error) string { return strings.ReplaceAll(fault.Message(err), "\n", "; ") }
 
 func (r *runner) run(ctx context.Context) error {
 	if err := r.reopen(); err != nil {
@@ -98,6 +103,12 @@ func (r *runner) reopen() error {
 		r.Server = s
 	}
 	return err
+}
+
+func (r *runner) closeState() {
+	if r.Store != nil {
+		r.Store.Close()
+	}
 }
 
 // step announces what comes next, and saves the plan.
@@ -243,13 +254,8 @@ func (r *runner) handOver(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		r.Successor, r.Passed = v.standby, r.Now()
-		if err := r.step("switching over to " + r.Successor); err != nil {
-			return err
-		}
-		text, _ := json.Marshal(r.Plan)
-		accept := queue.Command{Argv: []string{"iwx-node", "reboot", "--accept"}, Stdin: text, Timeout: r.Timeout}
-		if op, err = r.enqueue(ctx, v.node(v.standby), accept); err != nil {
+		op, err = r.pass(ctx, v.node(v.standby))
+		if err != nil {
 			return err
 		}
 	}
@@ -277,9 +283,24 @@ func (r *runner) handOver(ctx context.Context) error {
 	if err != nil {
 		return fault.Hint(err, "on %s: journalctl -u iwx-reboot", r.Successor)
 	}
-	// The new manager admits nobody until it has heard from the other nodes.
+	return r.rejoin(ctx, took)
+}
+
+// pass saves the plan with the standby as the successor, and queues the entry with which that accepts it.
+func (r *runner) pass(ctx context.Context, standby *nodestatus.Row) (queue.OpID, error) {
+	r.Successor, r.Passed = standby.Name, r.Now()
+	if err := r.step("switching over to " + r.Successor); err != nil {
+		return queue.OpID{}, err
+	}
+	text, _ := json.Marshal(r.Plan)
+	return r.enqueue(ctx, standby, queue.Command{Argv: []string{"iwx-node", "reboot", "--accept"}, Stdin: text, Timeout: r.Timeout})
+}
+
+// rejoin makes this former manager the standby. It tries until took exceeds the timeout, because the new manager admits
+// nobody until it has heard from the other nodes.
+func (r *runner) rejoin(ctx context.Context, took func() time.Duration) error {
 	for {
-		if err = r.standbyTool(ctx, "rejoin"); err == nil || took() > r.Timeout || wait.Sleep(ctx, 10*time.Second) != nil {
+		if err := r.standbyTool(ctx, "rejoin"); err == nil || took() > r.Timeout || wait.Sleep(ctx, 10*time.Second) != nil {
 			return err
 		}
 	}
@@ -290,19 +311,23 @@ func (r *runner) standbyCommand(ctx context.Context, args ...string) *exec.Cmd {
 }
 
 // standbyTool runs a verb of iwx-standby that changes this server's role.
-func (r *runner) standbyTool(ctx context.Context, verb string) error {
-	if err := r.step("running iwx-standby " + verb + " on " + r.Identity.Name); err != nil {
+func (r *runner) standbyTool(ctx context.Context, verb string, flags ...string) error {
+	here := r.Current() // Only a former manager can be without an identity, in the middle of its rejoin.
+	if r.Identity != nil {
+		here = r.Identity.Name
+	}
+	if err := r.step("running iwx-standby " + verb + " on " + here); err != nil {
 		return err
 	}
-	r.Store.Close()
-	out, err := command.Messages(r.standbyCommand(ctx, verb))
+	r.closeState()
+	out, err := command.Messages(r.standbyCommand(ctx, append([]string{verb}, flags...)...))
 	for line := range strings.Lines(out) {
 		if r.Notef("%s", strings.TrimSpace(line)); err != nil && strings.HasPrefix(line, "iwx-standby: ") {
 			err = errors.New(strings.TrimSpace(line))
 		}
 	}
 	if err != nil {
-		return fault.Hint(err, "on %s: iwx-standby %s", r.Identity.Name, verb)
+		return fault.Hint(err, "on %s: iwx-standby %s", here, verb)
 	}
 	return r.reopen()
 }

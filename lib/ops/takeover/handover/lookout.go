@@ -141,6 +141,7 @@ func (r *Role) GiveUp(ctx context.Context, successor *cluster.Successor) error {
 	if err := appliers.Resign(ctx, r.Server, r.Server.Now); err != nil {
 		return fault.WithCode(fmt.Errorf("%s; some of its services are still running: %w", successor, err), fault.Failed)
 	}
+	_ = daemon.Try(ctx, r.Log, "cannot remove the quorum IP", r.dropQuorumIP)
 	// A switchover has stopped Postfix, maybe under an earlier daemon.
 	_ = daemon.Try(ctx, r.Log, "cannot start Postfix, which this server's own mail needs", func(ctx context.Context) error { return r.controlMail(ctx, mailserver.Start) })
 	if !r.Server.Sandboxed() {
@@ -149,6 +150,25 @@ func (r *Role) GiveUp(ctx context.Context, successor *cluster.Successor) error {
 		}
 	}
 	return successor.Err(fault.Unhealthy)
+}
+
+// dropQuorumIP removes the quorum IP if the system's network configuration has added it again at the boot. A manager
+// that has handed over has no item for it any more, and would compete with its successor for the address.
+func (r *Role) dropQuorumIP(ctx context.Context) error {
+	quorum := r.Server.Identity.Manager.Addr()
+	if r.Server.Sandboxed() || quorum == r.Server.Identity.Address || host.LacksAddress(quorum) {
+		return nil
+	}
+	standby, err := r.Server.Store.Standby(ctx)
+	if err != nil || !standby.Quorum {
+		return err
+	}
+	r.Log.Warn("removing the quorum IP, which belongs to the new manager; remove it from this server's network configuration too", "address", quorum)
+	item, err := vip.Item(quorum, vip.Spec{Role: vip.Announced, Quorum: true})
+	if err != nil {
+		return err
+	}
+	return appliers.Converger(r.Server, r.Server.Now, r.Log, nil).Appliers[vip.Kind].Remove(ctx, item)
 }
 
 // releaseClients ends the delay of clients, however giving up the role has gone. As a node, this server gets visitors
