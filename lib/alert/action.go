@@ -19,7 +19,7 @@ type Action struct {
 // actionFor returns the action for an incident. It is empty if iwx has no remedy for that kind.
 func (s *Situation) actionFor(incident *Incident) (action Action) {
 	lost := slices.ContainsFunc(incident.Cause.conditions, isLostManager)
-	broken := incident.has(condition.UnwritableMariaDB) || incident.has(condition.FailedDisk)
+	broken := incident.has(condition.UnwritableMariaDB)
 	if !lost && !broken {
 		return s.balancerAction(incident)
 	}
@@ -52,7 +52,7 @@ func (s *Situation) describeFailover(decision *condition.Condition, lost bool) s
 	case state != failover.Ready:
 		return subject + " is not acting: " + decision.Detail + "."
 	case lost:
-		return subject + " is armed, but is not acting: " + s.Manager + " is still running and accepts connections."
+		return subject + " is armed, but is not acting: " + s.Manager + " still accepts connections, so it does not count as lost."
 	case !s.ReplacesBroken:
 		return subject + " is not acting: it is armed only for a lost manager, and " + s.Manager + " still answers."
 	}

@@ -61,7 +61,7 @@ func (s *Situation) effectOf(incident *Incident) (worst Effect) {
 func (s *Situation) effectOfCondition(c condition.Condition, server string, incident *Incident) Effect {
 	selfTestFails := incident.has(condition.Pattern{Kind: condition.KindSelfTest})
 	switch {
-	case isLostManager(c), condition.FailedDisk.Matches(c):
+	case isLostManager(c):
 		if selfTestFails {
 			return Down
 		}

@@ -103,8 +103,8 @@ func (i *Incident) isNews(p *Problem) bool {
 	}, p.has)
 }
 
-// isLostManager reports whether c is a node's report that the manager does not answer. A manager whose own API does
-// not answer has the same condition, but without a node.
+// isLostManager reports whether c is a node's report that the manager is silent or hangs. A manager whose own API
+// does not answer has the same condition, but without a node.
 func isLostManager(c condition.Condition) bool {
-	return condition.SilentManager.Matches(c) && c.Node != ""
+	return condition.FailedManager.Matches(c) && c.Node != ""
 }

@@ -118,10 +118,10 @@ func TestIncidents(t *testing.T) {
 		},
 		"the manager's disk hangs": {
 			cluster3(nil, decided("refused", "the replica is behind"), noShare,
-				withHeadline(failed("web1", condition.KindDisk, "", "failed"), "the disk of web1 hangs")),
-			"Sites are down: the disk of web1 hangs; failover refused",
+				withHeadline(failed("web1", condition.KindManager, "", "broken"), "web1 cannot write to its disk")),
+			"Sites are down: web1 cannot write to its disk; failover refused",
 			"Automatic failover to web2 is not acting: the replica is behind.",
-			"Sites are up again; over: the disk of web1 hangs",
+			"Sites are up again; over: web1 cannot write to its disk",
 		},
 		"MariaDB is down": {
 			mariaDBDown("waiting", "it may still recover"),

@@ -31,10 +31,9 @@ func (p Pattern) Matches(c Condition) bool {
 
 // The conditions that take part in the ordinary incidents.
 var (
-	SilentManager   = Pattern{Kind: KindManager, States: []string{"does not answer"}}
+	FailedManager   = Pattern{Kind: KindManager, States: []string{"does not answer", "broken"}}
 	UnreachableNode = Pattern{Kind: KindQueue, States: []string{"unreachable"}}
 	FullDisk        = Pattern{Kind: KindDisk, States: []string{"full"}}
-	FailedDisk      = Pattern{Kind: KindDisk, States: []string{"failed"}}
 	BrokenMount     = Pattern{Kind: KindStorage, States: []string{"hung", "missing"}}
 	StoppedNFS      = Pattern{Kind: KindStorage, States: []string{"not served"}}
 	SilentWebServer = Pattern{Kind: KindWebServer}
@@ -53,8 +52,7 @@ var causes = []struct {
 	cause          Pattern
 	here, anywhere []Pattern
 }{
-	{cause: SilentManager, anywhere: []Pattern{{Kind: KindFailover}, selfTest(PartShare, PartDatabase)}},
-	{cause: FailedDisk, anywhere: []Pattern{{Kind: KindFailover}, selfTest(PartShare, PartDatabase)}},
+	{cause: FailedManager, anywhere: []Pattern{{Kind: KindFailover}, selfTest(PartShare, PartDatabase)}},
 	{cause: FullDisk, here: []Pattern{UnwritableMariaDB, {Kind: KindDiskUsage}}},
 	{cause: UnwritableMariaDB, anywhere: []Pattern{{Kind: KindFailover}, {Kind: KindReplica}}},
 	{cause: UnwritableDatabase, anywhere: []Pattern{selfTest(PartDatabase)}},

@@ -147,6 +147,13 @@ func ManagerAlerter(s *local.Server, log *slog.Logger, members func() []cluster.
 	}
 }
 
+// SitesAreUp reports whether this manager's checks show that visitors are served. It is false if they cannot tell.
+func SitesAreUp(ctx context.Context, s *local.Server) bool {
+	_, list, err := Conditions(ctx, s)
+	situation := alert.Situation{Conditions: list, Manager: s.Identity.Name}
+	return err == nil && situation.SitesAreUp()
+}
+
 // managerSituation returns the conditions that the manager sends alerts for, and the facts that give them their meaning.
 func managerSituation(ctx context.Context, s *local.Server, members func() []cluster.Registration, watch *database.Watch) (*alert.Situation, error) {
 	_, list, err := Conditions(ctx, s.Latest())

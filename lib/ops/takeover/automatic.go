@@ -20,6 +20,7 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/ops/setup"
+	"iwx/lib/ops/status"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/wait"
@@ -136,8 +137,12 @@ func RunFailover(here *setup.Host) error {
 			verdict, lines = "failover incomplete", append(lines, "error: "+fault.Message(err), "next: "+fault.HintOf(err))
 		}
 	}
+	subject := fmt.Sprintf("%s: %s; it has replaced %s as the manager", here.Identity.Name, verdict, attempt.Manager)
+	if verdict == "failover done" && status.SitesAreUp(here.Ctx, here.Server) {
+		subject = alert.Up.String() + " again; " + subject
+	}
 	message := &alert.Message{
-		Subject: fmt.Sprintf("[%s] %s: %s; it has replaced %s as the manager", here.Identity.ClusterName, here.Identity.Name, verdict, attempt.Manager),
+		Subject: "[" + here.Identity.ClusterName + "] " + subject,
 		Server:  here.Identity.Name, Verdict: verdict, Text: strings.Join(lines, "\n") + "\n",
 	}
 	for _, channel := range (*alert.Spec)(&here.Config.Alert).Channels() {

@@ -17,9 +17,9 @@ import (
 // it sends its own, in case the standby's has not arrived.
 const leaveToStandby = 10 * time.Minute
 
-// Alerter returns a node's alerter, which only reports a silent manager and a refused failover. It sends nothing unless
-// the node's profile has the settings for alerts. Earlier interruptions, such as restarts and switchovers, must not
-// silence the alert for a real loss.
+// Alerter returns a node's alerter, which only reports a manager that is silent or hangs, and a refused failover.
+// It sends nothing unless the node's profile has the settings for alerts. Earlier interruptions, such as restarts
+// and switchovers, must not silence the alert for a real loss.
 func (s *Sentry) Alerter() *status.Alerter {
 	spec := func() alert.Spec {
 		spec := alert.Of(s.Keeper.Desired())
@@ -50,14 +50,17 @@ func (s *Sentry) situation(ctx context.Context) (*alert.Situation, error) {
 		name = "the manager at " + situation.Manager
 	}
 
-	// A broken manager adds the refusal to its own alert, unless it cannot record reports.
-	refused := decision.State == failover.Refused && (!view.Answers || health.ReadOnly)
+	// A manager reports the faults of its MariaDB itself, with any refusal. It may be unable to if its disk has failed,
+	// or if it has stopped reporting its test writes.
+	diskFails := health.ReadOnly || health.Writes.Disk
+	hangs := view.Answers && view.Unwritten >= failover.WriteSuspect && (diskFails || health == failover.Health{})
+	refused := decision.State == failover.Refused && (!view.Answers || diskFails)
 	silent := !contact.SilentAt.IsZero() && view.Away <= 0
-	if !refused && !silent {
+	if !hangs && !refused && !silent {
 		return situation, nil
 	}
 	if spec.Armed() {
-		situation.Standby, situation.ReplacesBroken = spec.Servers[failover.Standby-1].Name, health.Fault != ""
+		situation.Standby = spec.Servers[failover.Standby-1].Name
 		situation.Conditions = []condition.Condition{s.failoverCondition(ctx, &spec, situation)}
 	}
 
@@ -66,15 +69,19 @@ func (s *Sentry) situation(ctx context.Context) (*alert.Situation, error) {
 		Since: contact.SilentAt, Detail: contact.Error, Headline: name + " does not answer",
 		Hint: "check the power and network of " + name + "; if it is lost, run on the standby: iwx-standby promote",
 	}
+	if hangs {
+		cause.Since = s.Server.Now().Add(-view.Unwritten)
+	}
 	running := failover.Answers(ctx, id.Manager)
 	if running {
 		cause.Hint = name + " is running, but iwx-queued does not answer; log in there, and run: iwx-cluster-setup status"
 	}
-	if health.ReadOnly {
-		cause.Headline, cause.Hint = "the disk of "+name+" is read-only", "on "+name+": dmesg"
-		if !silent {
-			cause.Kind, cause.State = condition.KindDisk, "failed"
-		}
+	if diskFails {
+		cause.Detail = health.Cause()
+		cause.Headline, cause.Hint = name+" cannot write to its disk", "on "+name+", or at its console: dmesg"
+	}
+	if diskFails && !silent {
+		cause.State = "broken"
 	}
 	situation.Conditions = append(situation.Conditions, cause)
 	if running || !s.isCutOff(ctx, &spec) {
