@@ -51,6 +51,9 @@
 // If a switchover is interrupted in the phase released, the next run finds no manager, and completes it with the
 // actions of a failover, except fence, check quorum and update mail.
 //
+// For a manager that is shutting down, package maintenance starts the switchover with PromoteOptions.Until. Such a run
+// refuses to become a failover before the phase released.
+//
 // A restore (restore.go) verifies the backup, installs it, and starts the services. It has the phases installed and done.
 //
 // # Around a takeover
