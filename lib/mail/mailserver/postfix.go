@@ -172,6 +172,11 @@ func (s *Spec) alike() bool {
 // internalHop are the options of a transport within the cluster, to which the settings for a smart host do not apply.
 const internalHop = " -o smtp_sasl_auth_enable=no -o smtp_tls_policy_maps= -o smtp_fallback_relay="
 
+// managerTimeouts limit how long a node waits for a manager that has greeted it and then hangs. A few such connections
+// occupy the transport, so the defaults would stop the node's mail for five to ten minutes, even after a failover.
+const managerTimeouts = " -o smtp_starttls_timeout=60s -o smtp_mail_timeout=60s -o smtp_rcpt_timeout=60s" +
+	" -o smtp_data_init_timeout=60s -o smtp_data_xfer_timeout=60s -o smtp_data_done_timeout=120s"
+
 // MasterCF returns the entries of master.cf that iwx manages, by name. filter says whether rspamd is installed.
 func MasterCF(p Places, s *Spec, kind string, srs, filter bool) map[string]string {
 	entries := submissionEntries(s)
@@ -181,7 +186,8 @@ func MasterCF(p Places, s *Spec, kind string, srs, filter bool) map[string]strin
 	if !s.HasMailboxes {
 		// Postfix bounces mail if the server at port 25 has its own name, and often all servers have the same one.
 		const rename = " -o myhostname=node.iwx.invalid"
-		entries["relay/unix"] = "relay unix - - n - - smtp -o syslog_name=postfix/relay -o smtp_header_checks=regexp:" + p.Table("requeued") + rename + internalHop
+		entries["relay/unix"] = "relay unix - - n - - smtp -o syslog_name=postfix/relay -o smtp_header_checks=regexp:" + p.Table("requeued") +
+			rename + internalHop + managerTimeouts
 
 		entries["pickup/unix"] = "pickup unix n - n 60 1 pickup -o cleanup_service_name=iwx-cleanup"
 		entries["iwx-cleanup/unix"] = "iwx-cleanup unix n - n - 0 cleanup" + quoteNames
