@@ -208,28 +208,59 @@ func (r *Replica) LogEnd() failover.LogEnd {
 	if index, err := os.ReadFile(base + ".index"); err == nil && !strings.HasSuffix(string(index), filepath.Base(last)+"\n") {
 		return failover.LogEnd{Error: "the binary logs do not match " + base + ".index"}
 	}
-	info, err := os.Stat(last)
-	if err != nil {
-		return failover.LogEnd{Error: err.Error()}
-	}
-	if version := fmt.Sprint(last, info.Size(), info.ModTime()); version != r.logVersion {
-		r.logVersion, r.logEnd = version, readLogEnd(last, info)
-	}
-	end := r.logEnd
+	newest := r.readLog(last)
+	end := newest.end
+
+	// Each start opens a log, even if it then fails. Only the last log with a transaction shows what was interrupted.
 	observed, _ := os.ReadFile(r.inSync)
+	deciding := newest
+	for len(logs) > 1 && deciding.empty && filepath.Base(logs[len(logs)-1]) != string(observed) {
+		logs = logs[:len(logs)-1]
+		deciding = r.readLog(logs[len(logs)-1])
+	}
+	end.Confirmed = deciding.end.Confirmed
 	seen, err := os.Stat(r.inSync)
-	if err != nil || !ranSince(logs, string(observed)) || wait.FileOlder(seen.ModTime(), info.ModTime().Add(-syncLapse)) {
+	if err != nil || !ranSince(logs, string(observed)) || wait.FileOlder(seen.ModTime(), deciding.written.Add(-syncLapse)) {
 		end.Confirmed = ""
 	}
 	return end
 }
 
+// logSummary is what one binary log says.
+type logSummary struct {
+	end     failover.LogEnd
+	empty   bool // it is intact, and has no transaction
+	size    int64
+	written time.Time
+}
+
+// readLog returns the summary of a log, which it reads only if it has changed.
+func (r *Replica) readLog(path string) logSummary {
+	info, err := os.Stat(path)
+	if err != nil {
+		return logSummary{end: failover.LogEnd{Error: err.Error()}}
+	}
+	summary, known := r.logs[path]
+	if known && summary.size == info.Size() && summary.written.Equal(info.ModTime()) {
+		return summary
+	}
+	summary = logSummary{size: info.Size(), written: info.ModTime()}
+	summary.end, summary.empty = readLogEnd(path, info)
+	if r.logs == nil {
+		r.logs = map[string]logSummary{}
+	}
+	r.logs[path] = summary
+	return summary
+}
+
 // readLogEnd reads one log. A commit waits a second for the replica, so Confirmed leaves out the transactions of the
 // log's last second. It always leaves out the last one, whose time is that of the start of its statement.
-func readLogEnd(path string, info os.FileInfo) failover.LogEnd {
+func readLogEnd(path string, info os.FileInfo) (end failover.LogEnd, empty bool) {
 	all, confirmed, listed, old := gtidSet{}, gtidSet{}, false, ""
+	empty = true
 	size, err := readGTIDs(path, func(gtid string, _, began int64) {
 		all.add(gtid)
+		empty = false
 		if old != "" {
 			confirmed.add(old)
 		}
@@ -241,14 +272,14 @@ func readLogEnd(path string, info os.FileInfo) failover.LogEnd {
 		all.add(earlier...)
 		confirmed.add(earlier...)
 	})
-	end := failover.LogEnd{Known: err == nil && listed && size >= info.Size(), Position: all.String()}
+	end = failover.LogEnd{Known: err == nil && listed && size >= info.Size(), Position: all.String()}
 	if !end.Known {
 		end.Error = fmt.Sprintf("%s: %v", path, cmp.Or(err, errors.New("the log is damaged or incomplete")))
 	}
 	if err == nil && listed { // A crash may have cut the last transaction short.
 		end.Confirmed = confirmed.String()
 	}
-	return end
+	return end, empty && end.Known
 }
 
 // gtidSet has the latest GTID of each replication domain.

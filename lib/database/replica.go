@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
-	"iwx/lib/cluster/failover"
 	"iwx/lib/local"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
@@ -36,8 +35,7 @@ type Replica struct {
 	cluster                         string // its ID
 	inSync                          string // the path of the file that noteSync keeps
 
-	logEnd     failover.LogEnd // the last result of LogEnd
-	logVersion string
+	logs map[string]logSummary // what LogEnd has read, by path
 }
 
 // ReplicaOf returns the MariaDB of this server. It does not connect to it.
