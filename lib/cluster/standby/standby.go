@@ -142,6 +142,17 @@ func (s State) Continuous() bool {
 	return len(s.Shares) > 0
 }
 
+// HasGap reports whether changes were being copied as they happened, but some were missed, as after a reboot of the
+// manager. They are missing until a scan has finished.
+func (s State) HasGap() bool {
+	for _, at := range s.Shares {
+		if at.Gap && at.Cursor != "" {
+			return true
+		}
+	}
+	return false
+}
+
 // AsOf returns the time up to which the mirror has every known change on disk. It is zero before the first copy.
 func (s State) AsOf() time.Time {
 	if s.Current.IsZero() || s.LastFullCopy.IsZero() {

@@ -72,7 +72,7 @@ func CheckReplicaFit(ctx context.Context, s *local.Server, spec standby.Spec, ru
 // manager's last answer.
 func CheckFit(s *local.Server, spec standby.Spec, seen, now time.Time) (err error) {
 	spec.Directory = filepath.Join("/", s.Root, spec.Directory)
-	f := Facts{Spec: spec, Seen: seen, Now: now}
+	f := Facts{PromoteOptions: PromoteOptions{Automatic: true}, Spec: spec, Seen: seen, Now: now}
 	if f.Mirror, err = standby.ReadState(spec.Directory); err != nil {
 		return err
 	}

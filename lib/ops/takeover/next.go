@@ -229,7 +229,12 @@ func nextInFailover(f Facts) Step {
 func judgeMirror(f Facts) Step {
 	const force = "\nto continue with the data on this server: iwx-standby promote --force"
 	silent := wait.Since(f.Seen, f.Now)
-	lacks := len(f.Spec.Shares) > 0 && (f.Mirror.LastFullCopy.IsZero() || cluster.MirrorIsOld(f.behind(), f.Mirror.Interval(f.Spec.Interval)))
+	interval := f.Mirror.Interval(f.Spec.Interval)
+	if f.Automatic && f.Mirror.HasGap() {
+		// This mirror is normally seconds old. Only an administrator may give up all that a slow scan has yet to find.
+		interval = 0
+	}
+	lacks := len(f.Spec.Shares) > 0 && (f.Mirror.LastFullCopy.IsZero() || cluster.MirrorIsOld(f.behind(), interval))
 	switch {
 	case silent > longSilent && !f.Force:
 		return refuse("to see when it last responded to the other nodes, run on them: iwx-cluster-setup status"+force,

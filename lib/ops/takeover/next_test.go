@@ -244,3 +244,36 @@ func TestNextWithBrokenManager(t *testing.T) {
 		}
 	}
 }
+
+// TestNextWithHungManager checks that overdue test writes lead to the fence, even if the manager reports no fault.
+func TestNextWithHungManager(t *testing.T) {
+	f := healthy()
+	f.Automatic, f.Unwritten = true, true
+	want := strings.Replace(withFence, "fence", "await seal, compare, fence", 1)
+	if got, _ := play(t, f, "yy", ""); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// TestMirrorAfterReboot checks how old a mirror may be while it waits for the scan that follows a reboot of the manager.
+func TestMirrorAfterReboot(t *testing.T) {
+	for name, tt := range map[string]struct {
+		position  standby.Position
+		age       time.Duration
+		automatic bool
+		want      Action
+	}{
+		"changes were missed":    {standby.Position{Cursor: "a", Gap: true}, 6 * time.Minute, true, Refuse},
+		"only just":              {standby.Position{Cursor: "a", Gap: true}, 50 * time.Second, true, CheckHost},
+		"an administrator":       {standby.Position{Cursor: "a", Gap: true}, 6 * time.Minute, false, CheckHost},
+		"a routine scan":         {standby.Position{Cursor: "a"}, 6 * time.Minute, true, CheckHost},
+		"a mirror of scans only": {standby.Position{Gap: true}, 6 * time.Minute, true, CheckHost},
+	} {
+		f := healthy()
+		f.Automatic, f.Spec.Interval = tt.automatic, 5*time.Minute
+		f.Mirror.Current, f.Mirror.Shares = f.Seen.Add(-tt.age), map[string]standby.Position{"/srv/iwx": tt.position}
+		if got := judgeMirror(f); got.Action != tt.want {
+			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}
