@@ -77,7 +77,7 @@ histories:
 	IWX_HISTORIES=1000 $(SUITE) only -timeout 60m -run 'TestReplicaFollows|TestRecoverChanges' ./lib/state
 
 # Tests that take long, and repeat at a larger size or with more kills what others test.
-SLOW := TestScripts/^(cluster-read-only|cluster-replica-broken|cluster-replica-rebuild|cluster-replica-repair|cluster-replica-stopped|mail-many|mail-old-node|round-trip|sequence-roles|site-cron-delete|site-large|site-programs-cost|site-programs-load|site-programs-release|site-stall-load|slow-systemd)$$|TestPackages/release|TestLargeChange|^TestYear$$|TestThousandChangesUnderLoadLoseNothing|Test(Convert|Import)SurvivesKills
+SLOW := TestScripts/^(cluster-disk-hangs|cluster-disk-unreadable|cluster-read-only|cluster-replica-broken|cluster-replica-rebuild|cluster-replica-repair|cluster-replica-stopped|mail-many|mail-old-node|round-trip|sequence-roles|site-cron-delete|site-large|site-programs-cost|site-programs-load|site-programs-release|site-stall-load|slow-systemd)$$|TestPackages/release|TestLargeChange|^TestYear$$|TestThousandChangesUnderLoadLoseNothing|Test(Convert|Import)SurvivesKills
 
 test: check check-services
 
@@ -199,6 +199,7 @@ install: build
 	for u in packaging/systemd/*; do \
 	  sed 's|/usr/sbin/iwx-|$(SBINDIR)/iwx-|; s|/usr/libexec/iwx/|$(LIBEXECDIR)/|' $$u > '$(DESTDIR)'$(UNITDIR)/$${u##*/} && chmod 644 '$(DESTDIR)'$(UNITDIR)/$${u##*/} || exit 1; done
 	install -d '$(DESTDIR)'/usr/share/iwx && install -m 644 packaging/prometheus/* '$(DESTDIR)'/usr/share/iwx
+	install -D -m 644 packaging/journald/iwx.conf '$(DESTDIR)'$(UNITDIR)/systemd-journald.service.d/iwx.conf
 	install -D -m 644 packaging/sysusers.d/iwx.conf '$(DESTDIR)'/usr/lib/sysusers.d/iwx.conf
 	install -D -m 644 packaging/tmpfiles.d/iwx.conf '$(DESTDIR)'/usr/lib/tmpfiles.d/iwx.conf
 	install -D -m 644 packaging/modprobe.d/iwx.conf '$(DESTDIR)'/usr/lib/modprobe.d/iwx.conf

@@ -103,6 +103,7 @@ func files(t *testing.T, zsh string) (want []string) {
 	for _, name := range names(t, "packaging/systemd") {
 		add(plain, "/usr/lib/systemd/system", name)
 	}
+	add(plain, "/usr/lib/systemd/system/systemd-journald.service.d", "iwx.conf")
 	for _, name := range names(t, "packaging/prometheus") {
 		add(plain, "/usr/share/iwx", name)
 	}

@@ -39,7 +39,7 @@ func Missing(paths host.Paths) string {
 	return lists.Join(changes(paths), ", ", func(c change) string { return c.what })
 }
 
-// SetUp completes this server's reserve, and checks it. It restarts nothing, and repeating it is safe.
+// SetUp completes this server's reserve, and checks it. It restarts only journald, and repeating it is safe.
 func SetUp(ctx context.Context, paths host.Paths) error {
 	for _, c := range changes(paths) {
 		for _, argv := range c.commands {
@@ -126,15 +126,16 @@ func (v volume) changes(uid, gid uint32) (list []change) {
 		list = append(list, change{fmt.Sprintf("reserve %s of %s", human.Size(int64(want)), v.device),
 			[][]string{{"tune2fs", "-r", fmt.Sprint(want/v.block + 1), v.device}}})
 	}
-	admit := func(who, flag, option string, id uint32) {
+	admit := func(who, flag, option string, id uint32, then ...[]string) {
 		if id != 0 && !v.admits(option, id) { // The superblock is for the next boot, and the remount for now.
-			list = append(list, change{"let " + who + " use the reserved blocks of " + v.device, [][]string{
+			list = append(list, change{"let " + who + " use the reserved blocks of " + v.device, append([][]string{
 				{"tune2fs", flag, fmt.Sprint(id), v.device},
 				{"mount", "--options-source=mtab", "-o", fmt.Sprint("remount,", option, "=", id), v.mount.Path},
-			}})
+			}, then...)})
 		}
 	}
-	admit("Postfix", "-u", "resuid", uid)
+	// Postfix takes root's place, so journald needs the capability in packaging/journald. It keeps its clients.
+	admit("Postfix", "-u", "resuid", uid, []string{"systemctl", "try-restart", "systemd-journald.service"})
 	admit("MariaDB", "-g", "resgid", gid)
 	return list
 }
