@@ -24,7 +24,9 @@ type server struct {
 	clock      time.Duration
 	observer   *failover.Observer
 	memory     failover.Memory
-	step       int // of its promotion: 1 is the fence, and 3 installs the state
+	step       int           // of its promotion: 1 is the fence, and 3 installs the state
+	hung       bool          // its disk, so that it reports nothing
+	sound      time.Duration // how long that has not been so
 }
 
 type disk struct {
@@ -36,10 +38,12 @@ type disk struct {
 type life struct {
 	rules
 	*rand.Rand
-	servers [3]server
-	cut     [3]bool // the link between the other two
-	epoch   uint64
-	stale   bool // a replaced manager has served
+	servers  [3]server
+	cut      [3]bool // the link between the other two
+	epoch    uint64
+	stale    bool // a replaced manager has served
+	needless bool // a failover has begun although the manager answered, and its disk had long been working
+	unhung   int  // failovers from a manager that answered
 }
 
 func (l *life) boot(i int) {
@@ -76,7 +80,7 @@ func (l *life) caller(from int) failover.Caller {
 }
 
 func (l *life) fault() {
-	switch i := l.IntN(3); l.IntN(7) {
+	switch i := l.IntN(3); l.IntN(8) {
 	case 0:
 		l.servers[i].on = false
 	case 1:
@@ -87,6 +91,8 @@ func (l *life) fault() {
 		l.cut = [3]bool{l.IntN(3) == 0, l.IntN(3) == 0, l.IntN(3) == 0}
 	case 3:
 		l.startDaemon(&l.servers[i], l.servers[i].observer.Observed())
+	case 4:
+		l.servers[i].hung = !l.servers[i].hung
 	default:
 		if !l.servers[i].on {
 			l.boot(i)
@@ -125,6 +131,7 @@ func (l *life) act(i int) bool {
 		s.step++
 	default:
 		f := failover.Facts{Now: s.clock, Delay: 10 * time.Second, Answers: answers, Away: s.observer.Testify(failover.Ask).Away}
+		f.Unseen = s.observer.Testify(failover.Ask).Unwritten
 		f.Members = failover.Members{Manager: l.inRing(0, 1), Witness: l.inRing(i, 2), Quorum: l.inRing(0, 1) || l.inRing(i, 2)}
 		f.Witness, _ = l.caller(i)(failover.Witness, map[bool]failover.Request{true: failover.Abandon}[answers])
 		var d failover.Decision
@@ -132,8 +139,27 @@ func (l *life) act(i int) bool {
 			return false
 		}
 		s.step = 1
+		if answers {
+			l.unhung++
+			l.needless = l.needless || other.sound > 15*time.Second
+		}
 	}
 	return true
+}
+
+// testWrite lets a manager make a test write, and report it to whoever it reaches.
+func (l *life) testWrite(i int) {
+	s := &l.servers[i]
+	if s.hung {
+		s.sound = 0
+		return
+	}
+	s.sound += time.Second
+	for j := range l.servers {
+		if j != i && s.serves && l.inRing(i, j) {
+			l.servers[j].observer.NoteReport(failover.Health{Writes: failover.Writes{Regular: true}})
+		}
+	}
 }
 
 // run lets time pass. With faults, each step of a failover, boot or rejoin is likely to be followed by another fault.
@@ -146,6 +172,7 @@ func (l *life) run(seconds int, faults bool) {
 			}
 			s.clock += time.Second
 			s.observer.Note(heard)
+			l.testWrite(i)
 			for odds := map[bool]int{true: 2, false: 40}[i < 2 && l.act(i)]; faults && l.IntN(odds) == 0; odds = 2 {
 				l.fault()
 			}
@@ -154,7 +181,7 @@ func (l *life) run(seconds int, faults bool) {
 }
 
 // simulate runs many lives, and returns the seeds of those that went wrong, by outcome.
-func simulate(r rules) (wrong map[string][]uint64, failovers uint64) {
+func simulate(r rules) (wrong map[string][]uint64, failovers uint64, unhung int) {
 	wrong = map[string][]uint64{}
 	for seed := range uint64(180) {
 		l := &life{rules: r, Rand: rand.New(rand.NewPCG(seed, 0)), epoch: 1}
@@ -164,6 +191,9 @@ func simulate(r rules) (wrong map[string][]uint64, failovers uint64) {
 		}
 		l.run(3000, true)
 		l.cut = [3]bool{}
+		for i := range l.servers {
+			l.servers[i].hung = false
+		}
 		for _, i := range append(l.Perm(3), 0, 1) { // a failover in progress may still fence one
 			if !l.servers[i].on {
 				l.boot(i)
@@ -172,25 +202,27 @@ func simulate(r rules) (wrong map[string][]uint64, failovers uint64) {
 		}
 		a, b := &l.servers[0], &l.servers[1]
 		for outcome, happened := range map[string]bool{
-			"both resigned":    a.replaced && b.replaced,
-			"stale service":    l.stale,
-			"no single leader": a.serves == b.serves || a.manager == b.manager || max(a.epoch, b.epoch) != l.epoch,
+			"both resigned":     a.replaced && b.replaced,
+			"stale service":     l.stale,
+			"needless failover": l.needless,
+			"no single leader":  a.serves == b.serves || a.manager == b.manager || max(a.epoch, b.epoch) != l.epoch,
 		} {
 			if happened {
 				wrong[outcome] = append(wrong[outcome], seed)
 			}
 		}
 		failovers += l.epoch - 1
+		unhung += l.unhung
 	}
-	return wrong, failovers
+	return wrong, failovers, unhung
 }
 
-// TestLife checks that a replaced manager never serves, and that the latest one does once the faults end. It also
-// checks that the simulation finds what goes wrong under weaker rules.
+// TestLife checks that a replaced manager never serves, and that the latest one does once the faults end, even if
+// disks hang and come back. It also checks that the simulation finds what goes wrong under weaker rules.
 func TestLife(t *testing.T) {
 	current := rules{failover.AskToServe, failover.Commit, (*cluster.Claim).Supersedes}
-	if wrong, failovers := simulate(current); len(wrong) > 0 || failovers < 100 {
-		t.Errorf("in %d failovers: %v", failovers, wrong)
+	if wrong, failovers, unhung := simulate(current); len(wrong) > 0 || failovers < 100 || unhung < 10 {
+		t.Errorf("in %d failovers, %d of them from a hung manager: %v", failovers, unhung, wrong)
 	}
 	unrecorded := func(m failover.Memory, f failover.Facts, _ failover.Caller) (failover.Memory, failover.Decision) {
 		return failover.Decide(m, f)
@@ -199,7 +231,7 @@ func TestLife(t *testing.T) {
 		"stale service": {current.ask, unrecorded, current.yields},
 		"both resigned": {func(failover.Caller) string { return "" }, unrecorded, func(_, _ *cluster.Claim) bool { return true }}, // release 275a67c2
 	} {
-		if wrong, _ := simulate(weaker); wrong[outcome] == nil {
+		if wrong, _, _ := simulate(weaker); wrong[outcome] == nil {
 			t.Errorf("the simulation does not find %q", outcome)
 		}
 	}

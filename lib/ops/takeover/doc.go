@@ -40,6 +40,7 @@
 //
 // A manager whose MariaDB is dead or frozen can still hand over in a switchover. If its disk is read-only, or the takeover is
 // automatic, it is fenced in a failover instead, after the actions await seal (automatic only) and compare in broken.go.
+// If its test writes are overdue and it cannot answer those two, they apply the rules for a lost manager.
 //
 // Promote maps each action to its method; mount is takeShares, for example. install.go has what install shares with a restore.
 //

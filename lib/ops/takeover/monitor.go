@@ -49,8 +49,11 @@ func OpenMonitor(s *local.Server) *Monitor {
 }
 
 // Follow adopts the cluster's settings.
-func (m *Monitor) Follow(c *desired.Cluster, databases bool, now time.Time) {
+func (m *Monitor) Follow(ctx context.Context, c *desired.Cluster, databases bool, now time.Time) {
 	spec := c.ManagerFailover()
+	if m.Automatic && spec.RingID() != m.Spec.RingID() { // The old ring's servers may learn of the change later.
+		m.SignOff(ctx)
+	}
 	if m.Automatic = c.ReplacesBroken(); !m.Automatic || spec.RingID() != m.Spec.RingID() {
 		m.History, m.Wanted = failover.History{}, 0
 	}

@@ -140,7 +140,7 @@ func (p *Primary) Monitor(ctx context.Context) error {
 		here.Identity = p.Rules.CurrentIdentity()
 		used, err := database.OnManager(ctx, here)
 		if c := p.Cluster(); c != nil && err == nil {
-			monitor.Follow(c, used, p.Server.Now())
+			monitor.Follow(ctx, c, used, p.Server.Now())
 		}
 		err = monitor.Check(ctx, p.Log)
 		if p.Rules.Health.Store(new(monitor.Health)); before.Sealed && !monitor.Health.Sealed {
