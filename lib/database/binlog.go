@@ -97,10 +97,7 @@ func ranSince(logs []string, name string) bool {
 // The position in status is not reliable, because MariaDB does not save it with each transaction.
 func (s *Server) unapplied(ctx context.Context, status map[string]string) (places [][]string, err error) {
 	own, err := s.settings(ctx)
-	dir := own["datadir"]
-	if name := own["relay_log_basename"]; name != "" { // It is empty unless relay_log is set.
-		dir = filepath.Dir(name)
-	}
+	dir, _ := own.relayLogs()
 	logs, _ := filepath.Glob(filepath.Join(dir, strings.TrimRight(status["Relay_Log_File"], "0123456789")+"[0-9]*"))
 	if err != nil || logs == nil {
 		return nil, cmp.Or(err, fmt.Errorf("there are no relay logs in %s", dir))

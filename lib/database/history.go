@@ -11,7 +11,6 @@ import (
 	"hash/crc32"
 	"io"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"time"
@@ -86,18 +85,14 @@ func (h *history) gapError(format string, args ...any) error {
 
 func timeText(t time.Time) string { return t.Local().Format(time.DateTime) }
 
-// read reads the logs, which are the paths of all that the server has.
-func (h *history) read(ctx context.Context, logs []string) error {
-	first := slices.IndexFunc(logs, func(path string) bool { return filepath.Base(path) == h.from.Log && originOf(path) == h.from.Origin })
-	if first < 0 {
-		return h.gapError("%s was purged, or belongs to the server that was the manager then", h.from.Log)
-	}
-	for i, path := range logs[first:] {
+// read reads the logs, which are the result of Route.
+func (h *history) read(ctx context.Context, logs []BinaryLog) error {
+	for i, log := range logs {
 		offset := int64(0)
 		if i == 0 {
 			offset = h.from.Offset
 		}
-		if err := h.readLog(ctx, path, offset, first+i == len(logs)-1); errors.Is(err, errReached) {
+		if err := h.readLog(ctx, log, offset); errors.Is(err, errReached) {
 			break
 		} else if err != nil {
 			return err
@@ -106,8 +101,9 @@ func (h *history) read(ctx context.Context, logs []string) error {
 	return nil
 }
 
-// readLog reads one log, and copies from the offset on.
-func (h *history) readLog(ctx context.Context, path string, offset int64, last bool) error {
+// readLog reads one log up to its End, and copies from the offset on.
+func (h *history) readLog(ctx context.Context, log BinaryLog, offset int64) error {
+	path, end := log.Path(), parseGTIDs(log.End)
 	file, err := os.Open(path)
 	if err != nil {
 		return h.gapError("%s", fault.Message(err))
@@ -131,7 +127,7 @@ func (h *history) readLog(ctx context.Context, path string, offset int64, last b
 		}
 		event.Reset()
 		if _, err := io.CopyN(&event, in, size); errors.Is(err, io.EOF) {
-			if last && when.Before(h.until) { // No crash has cut this log short, so the size is wrong.
+			if log.Open && when.Before(h.until) { // No crash has cut this log short, so the size is wrong.
 				return damaged(at)
 			}
 			break
@@ -149,6 +145,12 @@ func (h *history) readLog(ctx context.Context, path string, offset int64, last b
 		}
 		if data = data[:len(data)-checksum]; checksum > 0 && crc32.ChecksumIEEE(data) != order.Uint32(event.Bytes()[len(data):]) {
 			return damaged(at)
+		}
+		if kind == gtidEvent && !log.Open && isBeyond(data[headerSize:], end) {
+			if at < offset {
+				return errLostDump(h.from)
+			}
+			break
 		}
 		if kind == gtidEvent || kind == gtidListEvent {
 			if err := h.finish(file, t, offset); err != nil {
@@ -170,7 +172,20 @@ func (h *history) readLog(ctx context.Context, path string, offset int64, last b
 	if at < offset && ctx.Err() == nil {
 		return damaged(at)
 	}
-	return errors.Join(ctx.Err(), h.finish(file, t, offset))
+	if err := errors.Join(ctx.Err(), h.finish(file, t, offset)); err != nil {
+		return err
+	}
+	for domain, last := range end {
+		if h.sequence[domain] != last.number {
+			return h.gapError("%s lacks its last transactions", path)
+		}
+	}
+	return nil
+}
+
+// isBeyond reports whether the body of a GTID event begins a transaction that comes after a position.
+func isBeyond(body []byte, position gtids) bool {
+	return len(body) >= 12 && binary.LittleEndian.Uint64(body) > position[binary.LittleEndian.Uint32(body[8:])].number
 }
 
 // beginLog begins a further log in the output.
@@ -194,7 +209,7 @@ func (h *history) inspect(t *logged, kind byte, body []byte, end int64, wanted b
 	case gtidEvent:
 		number, domain := order.Uint64(body), order.Uint32(body[8:])
 		if last, known := h.sequence[domain]; wanted && known && number != last+1 {
-			return h.gapError("transactions are missing before %s, as after a takeover", timeText(t.at))
+			return h.gapError("transactions are missing before %s", timeText(t.at))
 		}
 		h.sequence[domain] = number
 	case gtidListEvent:
@@ -204,7 +219,7 @@ func (h *history) inspect(t *logged, kind byte, body []byte, end int64, wanted b
 		}
 		for domain, last := range h.sequence {
 			if before[domain] != last {
-				return h.gapError("transactions are missing before %s, as after a crash or a takeover", timeText(t.at))
+				return h.gapError("transactions are missing before %s, as after a crash", timeText(t.at))
 			}
 		}
 		h.sequence = before

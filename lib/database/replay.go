@@ -28,8 +28,9 @@ type Replay struct {
 	Dump     string
 	Position Position // of Dump
 	Until    time.Time
-	Dir      string // an empty directory for the result and temporary files, which only root can enter
-	Scratch  string // where a Sandbox may go
+	Logs     []BinaryLog // the result of Route, all on this server
+	Dir      string      // an empty directory for the result and temporary files, which only root can enter
+	Scratch  string      // where a Sandbox may go
 }
 
 // Replayed is the result of Server.Replay.
@@ -40,19 +41,18 @@ type Replayed struct {
 }
 
 // CheckReplayable fails unless the server keeps the binary logs that Replay needs.
-func (s *Server) CheckReplayable(ctx context.Context) (logs []string, err error) {
+func (s *Server) CheckReplayable(ctx context.Context) error {
 	if s.login != "" {
-		return nil, fault.Hint(fault.New(fault.Failed, "--until needs the binary logs on this server, but %s is used through database.login", s), "restore a dump with --at, or use that server's own tools")
+		return fault.Hint(fault.New(fault.Failed, "--until needs the binary logs on this server, but %s is used through database.login", s), "restore a dump with --at, or use that server's own tools")
 	}
 	vars, err := s.settings(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if vars["log_bin"] != "ON" || vars["binlog_format"] != "ROW" {
-		return nil, s.optionsError([]string{"log_bin = binlog", "binlog_format = ROW"})
+		return s.optionsError([]string{"log_bin = binlog", "binlog_format = ROW"})
 	}
-	rows, err := s.query(ctx, "SHOW BINARY LOGS")
-	return lists.Map(rows, func(row string) string { return filepath.Join(filepath.Dir(vars["log_bin_basename"]), columns(row)[0]) }), err
+	return nil
 }
 
 // Replay writes a dump of a site's database as it was just before a time. It changes nothing on this server.
@@ -61,10 +61,6 @@ func (s *Server) CheckReplayable(ctx context.Context) (logs []string, err error)
 func (s *Server) Replay(ctx context.Context, of *site.Database, r Replay) (*Replayed, error) {
 	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, s.String())
 	defer cancel()
-	logs, err := s.CheckReplayable(ctx)
-	if err != nil {
-		return nil, err
-	}
 	d, err := openSource(r.Dump, of.Name, nil)
 	if err != nil {
 		return nil, err
@@ -77,7 +73,7 @@ func (s *Server) Replay(ctx context.Context, of *site.Database, r Replay) (*Repl
 	defer selected.Close()
 	out := bufio.NewWriter(selected)
 	h := &history{database: of.Name, from: r.Position, until: r.Until, loose: d.loose, out: out, sequence: map[uint32]uint64{}}
-	if err := cmp.Or(h.read(ctx, logs), out.Flush()); err != nil {
+	if err := cmp.Or(h.read(ctx, r.Logs), out.Flush()); err != nil {
 		return nil, err
 	}
 	if h.breaks == nil {

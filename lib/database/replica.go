@@ -34,6 +34,7 @@ type Replica struct {
 	unit, options, record, received string // MariaDB's unit, and the paths of the option file, record and progress
 	cluster                         string // its ID
 	inSync                          string // the path of the file that noteSync keeps
+	now                             func() time.Time
 
 	logs map[string]logSummary // what LogEnd has read, by path
 }
@@ -43,7 +44,7 @@ func ReplicaOf(here *local.Server) *Replica {
 	return &Replica{
 		server: atSocket(here), rooted: here.Sandboxed(), unit: host.FamilyOf(here.Root).Unit(host.MariaDBServer),
 		options: host.StandbyOptions(here.Root), record: here.Replica, received: here.Received, cluster: here.Identity.ClusterID,
-		inSync: filepath.Join(here.Run, "replica.in-sync"),
+		inSync: filepath.Join(here.Run, "replica.in-sync"), now: here.Now,
 	}
 }
 
@@ -304,6 +305,7 @@ func (r *Replica) FinishPromotion(ctx context.Context) (wasReplica bool, err err
 // log. status is from replicaStatus.
 func (r *Replica) drain(ctx context.Context, status map[string]string, limit time.Duration) error {
 	s := r.server
+	_ = r.read().Own.linkRelayLogs() // The daemon may have stopped. A failure only leaves a gap in the history.
 	if status["Slave_SQL_Running"] != "Yes" && !s.isTorn(ctx, status) {
 		if err := r.startApplying(ctx, status, "DO 0"); err != nil {
 			return err
@@ -355,6 +357,7 @@ func (r *Replica) startApplying(ctx context.Context, status map[string]string, s
 // primary's position, so that server can follow it without a new copy.
 func (r *Replica) takeOver(ctx context.Context) error {
 	own, err := r.server.settings(ctx)
+	_ = own.linkRelayLogs() // See drain.
 	if _, written, logErr := r.server.lastWrite(ctx, own); err == nil && logErr == nil && !written && own["log_slave_updates"] == "OFF" {
 		// A failure only costs a copy. Assigning one global variable directly to the other deadlocks MariaDB.
 		_ = r.server.execLocally(ctx, "STOP SLAVE", "RESET MASTER", "SET @position = @@gtid_slave_pos", "SET GLOBAL gtid_binlog_state = @position")
@@ -385,6 +388,7 @@ func (r *Replica) End(ctx context.Context) error {
 	exists, err := r.Exists(ctx)
 	if exists {
 		err = errors.Join(r.markFormer(ctx), r.detach(ctx))
+		_ = r.read().Own.expireRelayLogs(0) // The record may not name their directory.
 	}
 	return errors.Join(err, r.setOptions(""), atomicfile.Remove(r.record), atomicfile.Remove(r.received))
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"iwx/lib/sys/conf"
@@ -61,8 +62,8 @@ func Expired(list []Snapshot, keep conf.Backup, now time.Time) (expired []Snapsh
 // ErrInUse is the error of Prune while another process on this server uses the repository.
 var ErrInUse = errors.New("the repository is in use")
 
-// Prune removes expired snapshots and the data that no snapshot needs. It also works in a full repository, as long
-// as restic can write its lock there.
+// Prune removes expired snapshots and binary logs, and the data that no snapshot needs. It also works in a full repository,
+// as long as restic can write its lock there.
 func (r *Repository) Prune(ctx context.Context, now time.Time) (err error) {
 	defer func() { err = errors.Join(err, r.await(ctx, flock.TryShare, "wait until old snapshots are removed")) }()
 	if err := flock.TryLock(r.lock); err != nil {
@@ -72,8 +73,15 @@ func (r *Repository) Prune(ctx context.Context, now time.Time) (err error) {
 	if err != nil {
 		return err
 	}
-	if expired := Expired(list, r.settings, now); len(expired) > 0 {
-		ids := lists.Map(expired, func(s Snapshot) string { return s.ID })
+	logs, err := r.logSnapshots(ctx)
+	if err != nil {
+		return err
+	}
+	idOf := func(s Snapshot) string { return s.ID }
+	ids := lists.Map(Expired(list, r.settings, now), idOf)
+	kept := lists.Filter(list, func(s Snapshot) bool { return !slices.Contains(ids, s.ID) })
+	ids = append(ids, lists.Map(expiredLogs(logs, kept, now), idOf)...)
+	if len(ids) > 0 {
 		if err := r.command(ctx, append([]string{"forget"}, ids...)...); err != nil {
 			return err
 		}

@@ -157,7 +157,7 @@ func (r *Repository) storeAgain(ctx context.Context, paths []string, now time.Ti
 	if len(list) > 0 {
 		options = append(options, "--parent", list[0].ID)
 	}
-	saved, err := r.backup(ctx, paths, options...)
+	saved, err := r.backup(ctx, r.root, paths, options...)
 	if err != nil {
 		return err
 	}
@@ -211,6 +211,6 @@ func (r *Repository) dropLostFiles(ctx context.Context) (lost []string, err erro
 			return nil, err
 		}
 	}
-	err = repair("--host", r.cluster)
+	err = repair("--host", r.cluster, "--host", r.logHost())
 	return lists.Unique(lost), err
 }

@@ -59,9 +59,9 @@ func (r *Repository) Save(ctx context.Context, c Content) (*Saved, error) {
 	for _, tag := range c.Lacks.tags() {
 		options = append(options, "--tag", tag)
 	}
-	saved, err := r.backup(ctx, relative(paths), options...)
+	saved, err := r.backup(ctx, r.root, relative(paths), options...)
 	if failedWith(err, "loading snapshot") { // restic 0.14 stops at a damaged snapshot while it looks for the last one
-		saved, err = r.backup(ctx, relative(paths), append(options, "--force")...)
+		saved, err = r.backup(ctx, r.root, relative(paths), append(options, "--force")...)
 	}
 	saved.Caches = caches
 	return saved, err
@@ -72,11 +72,12 @@ func relative(paths []string) []string {
 	return lists.Map(paths, func(path string) string { return strings.TrimPrefix(path, "/") })
 }
 
-func (r *Repository) backup(ctx context.Context, paths []string, options ...string) (*Saved, error) {
+// backup runs restic backup in the directory dir.
+func (r *Repository) backup(ctx context.Context, dir string, paths []string, options ...string) (*Saved, error) {
 	var saved, skipped Saved
 	args := append([]string{"backup", "--json", "--exclude", StagePrefix + "*", "--exclude", site.SelfTestScratch + "/*",
 		"--exclude", "." + strings.Replace(database.DumpName, ".", "*.", 1) + ".*.tmp"}, options...)
-	err := r.restic(ctx, call{args: append(append(args, "--"), paths...), dir: r.root, stderr: func(line string) bool { return skipped.skip(r.root, line) }, stdout: func(out io.Reader) error {
+	err := r.restic(ctx, call{args: append(append(args, "--"), paths...), dir: dir, stderr: func(line string) bool { return skipped.skip(dir, line) }, stdout: func(out io.Reader) error {
 		for lines := json.NewDecoder(out); ; {
 			var line Saved
 			if lines.Decode(&line) != nil {

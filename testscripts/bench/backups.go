@@ -84,6 +84,37 @@ func (b *bench) backups() error {
 		table += fmt.Sprintf("| %s | %s | %g |\n", m.what, compared(took[0].median(), took[1].median()), m.most)
 	}
 	fmt.Print(table)
+	return b.binaryLogs(&small, &large)
+}
+
+// binaryLogs measures the time that storing MariaDB's binary logs adds to a snapshot, and their share of the repository.
+func (b *bench) binaryLogs(small, large *hosting) error {
+	createWith := func(format string) func(int) error { // Only logs of rows are stored.
+		set := small.shell("mariadb --no-defaults --socket=run/mysqld/mysqld.sock -e 'SET GLOBAL binlog_format = " + format + "'")
+		return func(run int) error { return cmp.Or(set(run), small.task("iwx-backup", "create")(run)) }
+	}
+	took, err := inTurns(5, createWith("MIXED"), createWith("ROW"))
+	if err != nil {
+		return err
+	}
+	b.report(fmt.Sprintf("`iwx-backup create` without changes, %d sites, with and without the binary logs", small.sites), "", "%s against %s", took[1], took[0])
+
+	err = large.shell(`restic() { env -u RESTIC_PASSWORD restic -r repository -p var/lib/iwx/pki/ca.key "$@"; }
+		logs=$(restic snapshots --json | grep -o '[^"]*/binary-logs' | head -n 1)
+		size() { restic stats --json --mode raw-data "$@" | sed 's/.*"total_size":\([0-9]*\).*/\1/'; }
+		echo $(cat mysql/binlog.0* | wc -c) $(size --host "$logs") $(size) >sizes`)(0)
+	if err != nil {
+		return err
+	}
+	text, err := os.ReadFile(filepath.Join(large.dir, "manager", "sizes"))
+	if err != nil {
+		return err
+	}
+	var written, stored, all float64
+	if _, err := fmt.Sscan(string(text), &written, &stored, &all); err != nil {
+		return err
+	}
+	b.report(fmt.Sprintf("binary logs of %d sites", large.sites), "", "%.1f MB written, %.1f MB of the repository's %.1f MB", written/1e6, stored/1e6, all/1e6)
 	return nil
 }
 
@@ -172,13 +203,14 @@ func (h *hosting) populate() error {
 	return h.task("iwx-backup", "create")(0)
 }
 
-// startMariaDB starts a server with its default settings, and waits until it answers.
+// startMariaDB starts a server with binary logs and otherwise its default settings, and waits until it answers.
 func (h *hosting) startMariaDB(root string, port int) error {
 	if err := h.shell("mariadb-install-db --no-defaults --datadir=$PWD/mysql --tmpdir=$PWD --auth-root-authentication-method=socket --skip-test-db")(0); err != nil {
 		return err
 	}
 	server := exec.Command("mariadbd", "--no-defaults", "--user=root", "--datadir="+root+"/mysql", "--socket="+root+"/run/mysqld/mysqld.sock",
-		"--tmpdir="+root, "--bind-address=127.0.0.2", fmt.Sprint("--port=", port), "--skip-name-resolve")
+		"--tmpdir="+root, "--bind-address=127.0.0.2", fmt.Sprint("--port=", port), "--skip-name-resolve",
+		"--log-bin=binlog", "--binlog-format=ROW")
 	server.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := server.Start(); err != nil {
 		return err

@@ -51,6 +51,7 @@
 //	rspamd ROOT ADDR     start a rspamd with the configuration below ROOT; further arguments enable built-in modules
 //	formerimap ROOT ADDR SETTINGS  start an IMAP server to import from
 //	mariadbd ROOT ADDR [OPTION...]  start an empty MariaDB
+//	database-ip ADDR ROOT ADDR...  pass connections for MariaDB on to whichever of these servers is the manager
 //	mysqld ROOT ADDR [OPTION...]  start an empty MySQL from $IWX_MYSQL, as a managed service; see mariadb.go
 //	postsrsd ROOT ADDR   start a postsrsd likewise
 //	authority ADDR MANAGER NODE [SETTING...]  start a certificate authority, see authority.go

@@ -1,9 +1,12 @@
 package harness
 
 import (
+	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 
 	"github.com/rogpeppe/go-internal/testscript"
 )
@@ -16,6 +19,7 @@ func mariadbd(ts *testscript.TestScript, neg bool, args []string) {
 	root := ts.MkAbs(args[0])
 	socket := filepath.Join(root, "run/mysqld/mysqld.sock")
 	ts.Check(os.MkdirAll(filepath.Dir(socket), 0o755))
+	ts.Check(openUp(root)) // Dumps are loaded by an unprivileged client.
 	// A starting server deletes all temporary tables in its tmpdir, including those of other servers.
 	options := []string{"--no-defaults", "--user=root", "--datadir=" + filepath.Join(root, "mariadb"), "--tmpdir=" + filepath.Dir(socket), "--skip-name-resolve",
 		"--innodb-buffer-pool-size=16M", "--innodb-log-file-size=8M", "--innodb-flush-log-at-trx-commit=0", "--debug-no-sync"}
@@ -23,6 +27,47 @@ func mariadbd(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("mariadb-install-db: %v\n%s", err, out)
 	}
 	service(ts, root, socket, exec.Command("mariadbd", append(append(options, args[2:]...), "--skip-ssl", "--socket="+socket, "--bind-address="+args[1])...))
+}
+
+// databaseIP is the command "database-ip ADDR ROOT ADDR [ROOT ADDR...]". It stands in for a quorum IP that moves, by
+// passing connections to port 3306 of the first address on to the address of the first server that is a manager.
+func databaseIP(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) < 3 || len(args)%2 == 0 {
+		ts.Fatalf("usage: database-ip ADDR ROOT ADDR [ROOT ADDR...]")
+	}
+	listener, err := net.Listen("tcp", args[0]+":3306")
+	ts.Check(err)
+	ts.Defer(func() { listener.Close() })
+	go func() {
+		for {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			go passToManager(client, args[1:])
+		}
+	}()
+}
+
+// passToManager connects a client to a manager's MariaDB. servers has the root and the address of each server.
+func passToManager(client net.Conn, servers []string) {
+	defer client.Close()
+	for server := range slices.Chunk(servers, 2) {
+		if _, err := os.Stat(filepath.Join(server[0], "var/lib/iwx/pki/ca.key")); err != nil {
+			continue
+		}
+		dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: client.RemoteAddr().(*net.TCPAddr).IP}} // Accounts name that address.
+		database, err := dialer.Dial("tcp", server[1]+":3306")
+		if err != nil {
+			continue
+		}
+		go func() {
+			_, _ = io.Copy(database, client)
+			database.Close()
+		}()
+		_, _ = io.Copy(client, database)
+		return
+	}
 }
 
 // managedAccount has the privileges of the master user of Amazon RDS, except for SET_ANY_DEFINER.

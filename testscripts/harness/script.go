@@ -72,6 +72,7 @@ func Run(t *testing.T) {
 			"push-history":    pushHistory,
 			"account-history": accountHistory,
 			"switch-over":     switchOver,
+			"database-ip":     databaseIP,
 			"fail-over":       failOver,
 			"unrecorded":      unrecorded,
 

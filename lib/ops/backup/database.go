@@ -189,7 +189,7 @@ func (r *Recovery) Finish() {
 	if err != nil {
 		return
 	}
-	if _, err := server.CheckReplayable(r.ctx); err == nil && r.Config.Backup.Repository != "" { // Otherwise the last dump is the only one.
+	if err := server.CheckReplayable(r.ctx); err == nil && r.Config.Backup.Repository != "" { // Otherwise the last dump is the only one.
 		defer r.AnnounceIfSlow("dump the restored databases")()
 		_, _ = server.DumpAll(r.ctx, r.replaced) // The next hourly dump reports an error.
 		if !r.Sandboxed() {

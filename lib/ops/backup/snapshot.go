@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster/statebackup"
+	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/setup"
@@ -28,9 +29,9 @@ import (
 )
 
 // Snapshot dumps the sites' databases and, if a repository is set, takes a snapshot of all sites, mailboxes and the
-// manager's state. Once a day it also removes expired snapshots. It records the result for the status. Without a
-// repository it fails, unless the snapshot is optional. If the snapshot lacks something, the error is fault.Unhealthy.
-// Unless name is "", the snapshot is kept under it.
+// manager's state, and stores the binary logs. Once a day it also removes expired snapshots. It records the result for the
+// status. Without a repository it fails, unless the snapshot is optional. If the snapshot lacks something, the error is
+// fault.Unhealthy. Unless name is "", the snapshot is kept under it.
 func Snapshot(ctx context.Context, server *local.Server, optional bool, name string) error {
 	if server.Config.Backup.Repository == "" && (!optional || name != "") {
 		return fault.Hint(fault.New(fault.Failed, "no snapshot was taken: backup.repository is not set in %s", server.Paths.Config),
@@ -40,6 +41,9 @@ func Snapshot(ctx context.Context, server *local.Server, optional bool, name str
 	dumpErr := dumpDatabases(ctx, server, lacks)
 	if server.Config.Backup.Repository == "" {
 		server.Notef("no snapshot was taken: backup.repository is not set in %s", server.Paths.Config)
+		if dumpErr == nil {
+			dropReceivedLogs(ctx, server)
+		}
 		return errors.Join(dumpErr, noteDumps(ctx, server, dumpErr))
 	}
 	last, err := server.Store.LastSnapshot(ctx, server.Config.Backup.Repository)
@@ -61,6 +65,7 @@ func Snapshot(ctx context.Context, server *local.Server, optional bool, name str
 		run.record.Began = run.began
 	}
 	if dumpErr != nil {
+		run.dumpFailed = true
 		run.warn("not all databases were dumped: " + fault.Message(dumpErr))
 	}
 	if err = run.take(); ctx.Err() != nil {
@@ -90,6 +95,13 @@ func Snapshot(ctx context.Context, server *local.Server, optional bool, name str
 	return err
 }
 
+// dropReceivedLogs removes the relay logs from before a takeover. Without a repository, no dump is left that needs them.
+func dropReceivedLogs(ctx context.Context, server *local.Server) {
+	if logs, _ := database.OpenLogs(ctx, server); logs != nil { // After an error, the next run tries again.
+		_ = logs.DropReceived()
+	}
+}
+
 // noteDumps records the error of the database dumps for the status, or clears an earlier one if dumpErr is
 // nil. It is for a manager without a repository.
 func noteDumps(ctx context.Context, server *local.Server, dumpErr error) error {
@@ -113,6 +125,7 @@ type snapshotRun struct {
 	began      time.Time
 	warnings   []string // for the status
 	partial    bool
+	dumpFailed bool
 	name       string
 	lacks      snapshot.Lacks
 	sites      []*site.Site
@@ -157,6 +170,9 @@ func (r *snapshotRun) take() (err error) {
 		r.Notef("skipped as caches (see backup.skip_caches): %s", human.JoinAtMost(saved.Caches, 10))
 	}
 	r.markUnread(saved)
+	if err := r.saveLogs(); err != nil {
+		r.warn("the binary logs were not stored: " + fault.Message(err))
+	}
 	if len(saved.TooDeep) > 0 {
 		r.warn("the snapshot is missing files whose paths are too long: " + strings.Join(saved.TooDeep, ", "))
 	}
@@ -172,6 +188,22 @@ func (r *snapshotRun) take() (err error) {
 		}
 	}
 	return nil
+}
+
+// saveLogs stores MariaDB's binary logs. It comes after the files, so that the logs reach past the time of the snapshot.
+func (r *snapshotRun) saveLogs() error {
+	databases, err := database.Sites(r.ctx, r.Store)
+	if err != nil || len(databases) == 0 {
+		return err
+	}
+	logs, err := database.OpenLogs(r.ctx, r.Server)
+	if err != nil && r.dumpFailed { // That has been reported, and has the same cause.
+		return nil
+	}
+	if logs == nil {
+		return err
+	}
+	return r.repository.SaveLogs(r.ctx, r.Server, logs, false)
 }
 
 // isPartial reports whether sites or mailboxes are missing. Then only the old snapshots have them.

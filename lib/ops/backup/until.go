@@ -21,7 +21,7 @@ func (r *Recovery) DatabaseUntil(of *site.Database, request database.Request, un
 	}
 	server, err := database.Open(r.ctx, r.Server)
 	if err == nil {
-		_, err = server.CheckReplayable(r.ctx)
+		err = server.CheckReplayable(r.ctx)
 	}
 	if err != nil {
 		return err
@@ -29,17 +29,22 @@ func (r *Recovery) DatabaseUntil(of *site.Database, request database.Request, un
 	if err := r.checkHolder(of, until); err != nil {
 		return err
 	}
-	return r.withDumpBefore(of, until, func(dump string, position database.Position) error {
+	stage, err := snapshot.NewWorkStage(r.Server)
+	if err != nil {
+		return err
+	}
+	defer stage.Remove()
+	finder := &logFinder{Recovery: r, dir: stage.Dir, until: until}
+	err = r.withDumpBefore(of, finder, func(dump string, position database.Position, logs []database.BinaryLog) error {
 		if r.DryRun {
 			return r.Printf("would restore database %s from the dump of %s, and replay the binary logs until %s\n", of.Name, timeText(position.At), timeText(until))
 		}
-		stage, err := snapshot.NewWorkStage(r.Server)
-		if err != nil {
+		if err := finder.fetch(logs); err != nil {
 			return err
 		}
-		defer stage.Remove()
 		done := r.AnnounceIfSlow("replay the binary logs of database " + of.Name)
-		replayed, err := server.Replay(r.ctx, of, database.Replay{Dump: dump, Position: position, Until: until, Dir: stage.Dir, Scratch: "/var/tmp"})
+		replay := database.Replay{Dump: dump, Position: position, Until: until, Logs: logs, Dir: stage.Dir, Scratch: "/var/tmp"}
+		replayed, err := server.Replay(r.ctx, of, replay)
 		if done(); err != nil {
 			return fault.Errorf("database %s is unchanged: %w", of.Name, err)
 		}
@@ -48,6 +53,7 @@ func (r *Recovery) DatabaseUntil(of *site.Database, request database.Request, un
 		request.Dump = replayed.Dump
 		return r.loadDatabase(of, request)
 	})
+	return finder.explain(of, err)
 }
 
 // checkHolder fails if the binary logs of a time are not those of the present owner of a database. They know only its
@@ -69,8 +75,17 @@ func (r *Recovery) checkHolder(of *site.Database, until time.Time) error {
 	return nil
 }
 
-// withDumpBefore calls use with the last dump of a site's database before a time, among those with a known position.
-func (r *Recovery) withDumpBefore(of *site.Database, until time.Time, use func(dump string, p database.Position) error) error {
+// mayTryEarlier reports whether an earlier dump may work after this error.
+func mayTryEarlier(err error) bool {
+	return errors.Is(err, database.ErrChangedInDump) || errors.Is(err, database.ErrUnusableDump)
+}
+
+// useDump restores from a dump with its position, and the logs that lead on from there.
+type useDump func(dump string, p database.Position, logs []database.BinaryLog) error
+
+// withDumpBefore calls use with the last dump of a site's database from which the binary logs lead to the finder's time.
+func (r *Recovery) withDumpBefore(of *site.Database, finder *logFinder, use useDump) error {
+	until := finder.until
 	text, _ := os.ReadFile(r.onDisk(database.PositionsFile)) // The snapshots have their own.
 	p, last := database.ParsePositions(text)[of.Name], r.onDisk(database.DumpOf(of))
 	missing := fault.Hint(fault.New(fault.Failed, "database %s has no dump from before %s whose place in the binary logs is known", of.Name, timeText(until)),
@@ -78,11 +93,18 @@ func (r *Recovery) withDumpBefore(of *site.Database, until time.Time, use func(d
 	if r.Config.Backup.Repository == "" {
 		missing = fault.Hint(missing, "without backup.repository, only the last hourly dump is kept")
 	}
-	before := until
+	var tried time.Time
 	if info, err := os.Stat(last); err == nil && p.Describes(info.Size(), info.ModTime()) && !p.At.After(until) {
-		if before, missing = p.At.Add(-1), use(last, p); !errors.Is(missing, database.ErrChangedInDump) {
-			return missing
+		logs, err := finder.route(p)
+		if err == nil {
+			err = use(last, p, logs)
 		}
+		// After a takeover, the position on this server can be older than those in the snapshots, and so lie before a gap.
+		_, isGap := errors.AsType[*database.Gap](err)
+		if !isGap && !mayTryEarlier(err) {
+			return err
+		}
+		tried, missing = p.At, err
 	}
 	if r.Config.Backup.Repository == "" {
 		return missing
@@ -103,8 +125,16 @@ func (r *Recovery) withDumpBefore(of *site.Database, until time.Time, use func(d
 		if text, err = r.repository.ReadFile(r.ctx, from, database.PositionsFile); err != nil {
 			return err
 		}
-		if p = database.ParsePositions(text)[of.Name]; p.Log == "" || p.At.After(before) {
+		if p = database.ParsePositions(text)[of.Name]; p.Log == "" || p.At.After(until) || p.At.Equal(tried) {
 			continue
+		}
+		logs, err := finder.route(p)
+		if mayTryEarlier(err) {
+			missing = err
+			continue
+		}
+		if err != nil {
+			return err
 		}
 		found, isRight := snapshot.Copy{Snapshot: from, Path: path.Join(o.dir, dumpNames(of)[0]), Files: 1, Size: p.Size}, false
 		if err := r.repository.Walk(r.ctx, from, []string{found.Path}, func(f snapshot.File) { isRight = isRight || f.Path == found.Path && p.Describes(f.Size, f.ModTime) }); err != nil {
@@ -114,9 +144,10 @@ func (r *Recovery) withDumpBefore(of *site.Database, until time.Time, use func(d
 			continue
 		}
 		if r.DryRun {
-			return use("", p)
+			return use("", p, logs)
 		}
-		if missing = r.restoreFor(of.Site, func(stage staged) error { return use(stage.path(found.Path), p) }, found); !errors.Is(missing, database.ErrChangedInDump) {
+		missing = r.restoreFor(of.Site, func(stage staged) error { return use(stage.path(found.Path), p, logs) }, found)
+		if !mayTryEarlier(missing) {
 			break
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"unicode/utf8"
@@ -159,7 +160,7 @@ func (v *verifier) readData() (err error) {
 	}
 	v.Warnf("the repository is damaged: %s", damage.First)
 	done := v.AnnounceIfSlow("repair " + v.repository.Location)
-	lost, failure := v.repository.Repair(v.ctx, damage, snapshot.Source(v.Server), v.Now())
+	lost, failure := v.repository.Repair(v.ctx, damage, append(snapshot.Source(v.Server), v.binaryLogs()...), v.Now())
 	done()
 	if failure == nil {
 		if damage, err = check(); err != nil {
@@ -187,6 +188,21 @@ func (v *verifier) readData() (err error) {
 	v.Warnf("%s", text)
 	v.note(whole, state.VerifiedRepaired, text)
 	return nil
+}
+
+// binaryLogs returns the paths of the binary logs on this server, from which a repair can heal their stored copies.
+func (v *verifier) binaryLogs() (paths []string) {
+	here, _ := database.OpenLogs(v.ctx, v.Server) // Without MariaDB, the repair still heals the other files.
+	if here == nil {
+		return nil
+	}
+	logs, _ := here.Written(v.ctx)
+	for _, log := range logs {
+		if path, err := filepath.Rel(v.onDisk(), log.Path()); err == nil && !log.Open {
+			paths = append(paths, path)
+		}
+	}
+	return paths
 }
 
 // Limits of the sample of files.

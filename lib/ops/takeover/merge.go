@@ -225,7 +225,7 @@ func (p *promotion) finish() error {
 		return p.promoteLateReplica()
 	}
 	p.databases.report()
-	if p.Config.Database.Server != "" && !p.Sandboxed() { // No dump of the old manager's has a place in the binary logs here.
+	if p.Config.Database.Server != "" && !p.Sandboxed() { // The snapshot stores what this server received as a replica.
 		_ = systemd.Do(p.Ctx, "start --no-block", "iwx-snapshot.service") // Otherwise its timer does that within the hour.
 	}
 	return nil

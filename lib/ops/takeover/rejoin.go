@@ -241,6 +241,9 @@ func (r *rejoining) resign() error {
 			return err
 		}
 		r.Notef("this server's databases are saved in %s, and will become a replica", dir)
+		if err := r.saveBinaryLogs(); err != nil {
+			r.Warnf("this server's binary logs were not stored in the repository: %s", fault.Message(err))
+		}
 	}
 	for _, share := range r.plan.InPlace { // the NFS server keeps it busy, and the units of earlier versions give up then
 		_ = unix.Unmount(filepath.Join("/", r.Root, share), unix.MNT_DETACH)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster/statebackup"
+	"iwx/lib/database"
 	"iwx/lib/ops/setup"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/atomicfile"
@@ -85,6 +86,24 @@ func fetchBackup(here *setup.Host, repository *snapshot.Repository, when, dir st
 		here.Warnf("the backup in the snapshot from %s is damaged; trying an older one", s.Time.Local().Format(time.DateTime))
 	}
 	return fault.Hint(fault.New(fault.Failed, "all backups of the manager in %s are damaged", repository.Location), hint)
+}
+
+// saveBinaryLogs stores the binary logs of a replaced manager, before it becomes a replica and deletes them. Its successor
+// lacks those since the last snapshot if it became the standby only after that.
+func (r *rejoining) saveBinaryLogs() error {
+	if r.Config.Backup.Repository == "" {
+		return nil
+	}
+	logs, err := database.OpenLogs(r.Ctx, r.Server)
+	if logs == nil {
+		return err
+	}
+	repository, err := snapshot.Open(r.Ctx, r.Server)
+	if err != nil {
+		return err
+	}
+	defer repository.Close()
+	return repository.SaveLogs(r.Ctx, r.Server, logs, true)
 }
 
 // useRepository sets backup.repository in the settings of a backup to the location that it was read from, which may
