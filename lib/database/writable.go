@@ -65,16 +65,21 @@ func (s *Server) writeProbe(ctx context.Context, row int, limit time.Duration) e
 }
 
 // ErrNotTested marks a failure of TestWrite that says nothing about MariaDB's ability to store data.
-var ErrNotTested = errors.New("MariaDB has turned it away")
+var ErrNotTested = errors.New("it was not carried out")
 
 // TestWrite commits a change on the manager's MariaDB. It waits for a commit that hangs, because a second one would only
 // report the first one's lock.
 func (r *Replica) TestWrite(ctx context.Context) error {
 	err := r.server.writeProbe(ctx, 2, execLimit)
-	switch errorNumber(err) {
+	failure, fromClient := errors.AsType[*sqlError](err)
+	if !fromClient {
+		return err
+	}
+	switch failure.number {
 	case "1205", "1213", // Somebody holds a lock, as backups do.
 		"1040", "1203", "1226", // There are too many connections.
-		"1044", "1045", "1142", "1227", "1698", // The login or a privilege is refused.
+		"1044", "1045", "1142", "1227", "1698", "1820", "1862", "4151", // The login or a privilege is refused.
+		"", "1049", "2026", "2047", // The client's option files have a mistake, such as an unknown option or database.
 		"1932": // Only iwx's table is damaged.
 		return fmt.Errorf("%w: %w", ErrNotTested, err)
 	}
