@@ -58,3 +58,29 @@ func TestLogs(t *testing.T) {
 		t.Errorf("%d snapshots of the sites, %v", len(list), err)
 	}
 }
+
+// TestSaveRebuiltLog stores a log from a stage, where those of an earlier manager are rebuilt, and fetches it again.
+func TestSaveRebuiltLog(t *testing.T) {
+	t.Parallel()
+	server, r := repository(t)
+	must(t, r.Prepare(t.Context(), true))
+	stage, err := NewWorkStage(server)
+	must(t, err)
+	defer stage.Remove()
+	log := database.BinaryLog{Name: "binlog.000001", File: "1-1-binlog.000001", Dir: stage.Dir}
+	log.Origin.Created = uint32(time.Now().Unix())
+	write(t, log.Path(), "events")
+	must(t, r.saveBatch(t.Context(), []database.BinaryLog{log}))
+
+	stored, err := r.Logs(t.Context())
+	must(t, err)
+	if len(stored) != 1 {
+		t.Fatalf("the repository has the logs %v, want one", stored)
+	}
+	must(t, r.FetchLogs(t.Context(), stored, stage.Dir))
+	content, err := os.ReadFile(stored[0].Path())
+	must(t, err)
+	if string(content) != "events" {
+		t.Errorf("the fetched log contains %q", content)
+	}
+}

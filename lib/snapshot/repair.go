@@ -157,7 +157,7 @@ func (r *Repository) storeAgain(ctx context.Context, paths []string, now time.Ti
 	if len(list) > 0 {
 		options = append(options, "--parent", list[0].ID)
 	}
-	saved, err := r.backup(ctx, r.root, paths, options...)
+	saved, err := r.backupFiles(ctx, paths, options...)
 	if err != nil {
 		return err
 	}

@@ -59,9 +59,9 @@ func (r *Repository) Save(ctx context.Context, c Content) (*Saved, error) {
 	for _, tag := range c.Lacks.tags() {
 		options = append(options, "--tag", tag)
 	}
-	saved, err := r.backup(ctx, r.root, relative(paths), options...)
+	saved, err := r.backupFiles(ctx, relative(paths), options...)
 	if failedWith(err, "loading snapshot") { // restic 0.14 stops at a damaged snapshot while it looks for the last one
-		saved, err = r.backup(ctx, r.root, relative(paths), append(options, "--force")...)
+		saved, err = r.backupFiles(ctx, relative(paths), append(options, "--force")...)
 	}
 	saved.Caches = caches
 	return saved, err
@@ -72,11 +72,20 @@ func relative(paths []string) []string {
 	return lists.Map(paths, func(path string) string { return strings.TrimPrefix(path, "/") })
 }
 
+// backupFiles stores paths below the root directory, without the temporary files that iwx keeps among them.
+func (r *Repository) backupFiles(ctx context.Context, paths []string, options ...string) (*Saved, error) {
+	temporary := []string{
+		"--exclude", StagePrefix + "*",
+		"--exclude", site.SelfTestScratch + "/*",
+		"--exclude", "." + strings.Replace(database.DumpName, ".", "*.", 1) + ".*.tmp",
+	}
+	return r.backup(ctx, r.root, paths, append(temporary, options...)...)
+}
+
 // backup runs restic backup in the directory dir.
 func (r *Repository) backup(ctx context.Context, dir string, paths []string, options ...string) (*Saved, error) {
 	var saved, skipped Saved
-	args := append([]string{"backup", "--json", "--exclude", StagePrefix + "*", "--exclude", site.SelfTestScratch + "/*",
-		"--exclude", "." + strings.Replace(database.DumpName, ".", "*.", 1) + ".*.tmp"}, options...)
+	args := append([]string{"backup", "--json"}, options...)
 	err := r.restic(ctx, call{args: append(append(args, "--"), paths...), dir: dir, stderr: func(line string) bool { return skipped.skip(dir, line) }, stdout: func(out io.Reader) error {
 		for lines := json.NewDecoder(out); ; {
 			var line Saved

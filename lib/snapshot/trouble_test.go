@@ -52,7 +52,7 @@ func mount(t *testing.T, source, target, kind string, flags uintptr, options str
 // backdate takes a snapshot as if it were some days ago.
 func backdate(t *testing.T, server *local.Server, r *Repository, days int) {
 	t.Helper()
-	_, err := r.backup(t.Context(), r.root, relative(Source(server)), "--host", r.cluster, "--time", time.Now().AddDate(0, 0, -days).Format(time.DateTime))
+	_, err := r.backupFiles(t.Context(), relative(Source(server)), "--host", r.cluster, "--time", time.Now().AddDate(0, 0, -days).Format(time.DateTime))
 	must(t, err)
 }
 
