@@ -27,12 +27,13 @@ const (
 	keptRelayLife   = 24 * time.Hour
 )
 
-// relayLogs returns the directory of the relay logs, and a pattern for their names.
+// relayLogs returns the directory of the relay logs, and a pattern for their names. That must not match the links, which
+// end in those names: a link that is linked again looks as if MariaDB still had its log, and never expires.
 func (vars variables) relayLogs() (dir, pattern string) {
 	if base := vars["relay_log_basename"]; base != "" { // It is empty unless relay_log is set.
 		return filepath.Dir(base), filepath.Base(base) + ".[0-9]*[0-9]"
 	}
-	return vars["datadir"], "*-relay-bin.[0-9]*[0-9]"
+	return vars["datadir"], "[^.]*-relay-bin.[0-9]*[0-9]"
 }
 
 // KeepRelayLogs links each relay log as soon as MariaDB creates it. It returns when this server has no replica.
