@@ -2,6 +2,7 @@ package takeover
 
 import (
 	"bytes"
+	"context"
 	"os"
 	"path/filepath"
 	"slices"
@@ -88,22 +89,28 @@ func fetchBackup(here *setup.Host, repository *snapshot.Repository, when, dir st
 	return fault.Hint(fault.New(fault.Failed, "all backups of the manager in %s are damaged", repository.Location), hint)
 }
 
+// saveLogsLimit keeps a slow repository, or days of logs that no snapshot has stored yet, from holding up a rejoin. The
+// cluster has no standby meanwhile, and patch day gives up on a step after 15 minutes.
+const saveLogsLimit = 5 * time.Minute
+
 // saveBinaryLogs stores the binary logs of a replaced manager, before it becomes a replica and deletes them. Its successor
 // lacks those since the last snapshot if it became the standby only after that.
 func (r *rejoining) saveBinaryLogs() error {
 	if r.Config.Backup.Repository == "" {
 		return nil
 	}
-	logs, err := database.OpenLogs(r.Ctx, r.Server)
+	ctx, cancel := context.WithTimeout(r.Ctx, saveLogsLimit)
+	defer cancel()
+	logs, err := database.OpenLogs(ctx, r.Server)
 	if logs == nil {
 		return err
 	}
-	repository, err := snapshot.Open(r.Ctx, r.Server)
+	repository, err := snapshot.Open(ctx, r.Server)
 	if err != nil {
 		return err
 	}
 	defer repository.Close()
-	return repository.SaveLogs(r.Ctx, r.Server, logs, true)
+	return repository.SaveLogs(ctx, r.Server, logs, true)
 }
 
 // useRepository sets backup.repository in the settings of a backup to the location that it was read from, which may
