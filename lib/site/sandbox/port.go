@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"os"
 	"slices"
@@ -25,6 +26,15 @@ type Port struct {
 	Owner  *os.File // the netlink socket; changing the table also requires root
 }
 
+// The table protects a port at every address, but a program usually listens at only one. If the kernel handed out the
+// same number for another address, that listener would get no connections. So the ports lie above the kernel's default
+// ip_local_port_range.
+const (
+	firstPort = 61000
+	lastPort  = 65535
+	portTries = 200 // enough even if nine ports in ten are taken
+)
+
 // ReservePort returns a free port for a user.
 func ReservePort(uid uint32) (*Port, error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
@@ -32,19 +42,24 @@ func ReservePort(uid uint32) (*Port, error) {
 		return nil, os.NewSyscallError("nftables", err)
 	}
 	p := &Port{Owner: os.NewFile(uintptr(fd), "nftables")}
-	for range 5 { // The port may be reserved for a program that is not listening yet.
-		var free net.Listener
-		if free, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
-			break
-		}
-		p.Number = free.Addr().(*net.TCPAddr).Port
-		free.Close()
-		if err = p.protect(uid); err == nil {
+	for range portTries {
+		p.Number = firstPort + rand.IntN(lastPort-firstPort+1)
+		if err = p.claim(uid); err == nil {
 			return p, nil
 		}
 	}
 	p.Owner.Close()
 	return nil, err
+}
+
+// claim protects the port. It fails if something listens there, or if it is reserved for a program that does not yet.
+func (p *Port) claim(uid uint32) error {
+	listener, err := net.Listen("tcp", ":"+strconv.Itoa(p.Number))
+	if err != nil {
+		return err
+	}
+	listener.Close()
+	return p.protect(uid)
 }
 
 // Close releases the port, even if another process still has the socket.

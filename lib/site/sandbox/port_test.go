@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"testing"
 	"time"
 
@@ -33,6 +34,11 @@ func TestPortConnectsOnlyItsUser(t *testing.T) {
 				return err
 			}
 			defer port.Owner.Close()
+			var low, high int
+			kernelRange, _ := os.ReadFile("/proc/sys/net/ipv4/ip_local_port_range")
+			if _, err := fmt.Sscan(string(kernelRange), &low, &high); err != nil || port.Number <= high {
+				t.Errorf("the kernel may give port %d to another listener: its range is %q", port.Number, kernelRange)
+			}
 			if c.released {
 				held, _ := unix.Dup(int(port.Owner.Fd()))
 				defer unix.Close(held)
