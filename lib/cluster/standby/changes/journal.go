@@ -222,7 +222,7 @@ func (j *Journal) note(e event, dir *place) {
 		return
 	case strings.HasSuffix(dir.path, site.SelfTestScratch): // The standby would copy it every second.
 		return
-	case int(e.pid) == os.Getpid() && strings.HasPrefix(e.name, "#"): // The daemon's test writes go to files without a name.
+	case int(e.pid) == os.Getpid() && isUnnamed(e.name): // These are the daemon's test writes.
 		return
 	case dir.path != "":
 		j.pending.add(filepath.Join(dir.path, e.name), changed)
@@ -323,4 +323,10 @@ func (j *Journal) takePending() (set *noted) {
 	defer j.draining.Unlock()
 	set, j.pending = j.pending, newNoted()
 	return set
+}
+
+// isUnnamed reports whether a name has the form that the kernel gives to a file from O_TMPFILE: # and an inode number.
+func isUnnamed(name string) bool {
+	number, found := strings.CutPrefix(name, "#")
+	return found && number != "" && strings.Trim(number, "0123456789") == ""
 }
