@@ -44,6 +44,9 @@ func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
 		if err := s.makeMailboxes(ctx); err != nil {
 			return err
 		}
+		if err := atomicfile.MkdirAll(filepath.Dir(s.NodeList), 0o700); err != nil {
+			return err
+		}
 		if err := writeIfChanged(s.NodeList, networks(s.spec.Nodes)+"\n", 0o600); err != nil {
 			return err
 		}
