@@ -124,6 +124,7 @@ func freeText() map[string]string {
 		"iwx-mail":          "--quota --hourly --user --fingerprint --spf --mx --until --outside add:domain add:address new host[:port]",
 		"iwx-node":          "--ssh --address --reason add:name",
 		"iwx-queue":         "--rolling --umask --mode --check --reload --reason --grep",
+		"iwx-standby":       "--until",
 		"iwx-site": "--user --alias --quota --mail-hourly --docroot --redirect --proxy --cache --cache-ignore --cache-keep " +
 			"--login-limit --shield --spread --memory --cpu --tasks --database-connections --query-timeout --index --close --no-close " +
 			"--app-dir --dir --env-file --static --program --drop --open --share --month --since add:domain copy new",
