@@ -30,11 +30,6 @@ type Database struct {
 	Restarting bool // iwx is trying to start it
 }
 
-// has reports whether any condition matches the pattern.
-func (s *Situation) has(p condition.Pattern) bool {
-	return slices.ContainsFunc(s.Conditions, p.Matches)
-}
-
 // Problem describes a fault of one kind of thing on one server.
 type Problem struct {
 	Server   string
