@@ -23,6 +23,7 @@ type pid1 struct {
 	unexported bool   // nor can the share be mounted again
 	state      string // of the NFS server
 	lazy       int    // mounts that were detached
+	requests   int    // stops that are still to be cancelled, each by a request that needs the share
 	onMount    func() // called when the mount unit starts
 	calls      []string
 }
@@ -79,6 +80,10 @@ func (p *pid1) start(unit string) error {
 }
 
 func (p *pid1) stop(unit string) error {
+	if p.requests > 0 {
+		p.requests--
+		return nil
+	}
 	if info, err := os.ReadFile(p.info); len(info) == 0 {
 		return err
 	}
@@ -322,6 +327,23 @@ func TestServerOnAnotherDisk(t *testing.T) {
 	}
 	p.forgot = false
 	check(t, m, i, "")
+}
+
+// TestRequestsDoNotKeepStaleMount: a stale share is replaced in one attempt, although visitors keep asking for it.
+func TestRequestsDoNotKeepStaleMount(t *testing.T) {
+	m, p := mounter(t)
+	i := item(t, "192.0.2.10", filepath.Join(t.TempDir(), "iwx"))
+	if err := m.Apply(t.Context(), i); err != nil {
+		t.Fatal(err)
+	}
+	p.forgot = true
+	p.requests = 2
+	if err := m.Apply(t.Context(), i); err != nil {
+		t.Fatal(err)
+	}
+	if p.lazy != 1 {
+		t.Errorf("%v, detached %d times", p.calls, p.lazy)
+	}
 }
 
 func exporter(t *testing.T) (*Exporter, *pid1) {

@@ -341,20 +341,28 @@ func (g *mounting) unmount(ctx context.Context) error {
 
 // detach stops the mount's unit, and kills umount(8) as soon as the mount is gone. Otherwise umount would
 // wait for the dead server until the unit times out, and delay the mount from the standby. It fails only if
-// ctx ends.
+// ctx ends or systemd refuses the stop.
+//
+// systemd cancels a pending stop whenever a request triggers an automount that needs the share, so the stop is repeated.
 func (g *mounting) detach(ctx context.Context, source string) error {
 	unit := UnitName(g.Path, "mount")
-	if err := g.Systemctl(ctx, "stop --no-block", unit); err != nil {
-		return err
-	}
 	limited, cancel := context.WithTimeout(ctx, detachLimit)
 	defer cancel()
-	err := wait.Until(limited, wait.Every(100*time.Millisecond), func() (bool, error) {
+	gone := func() (bool, error) {
 		err := g.readMounts()
 		return !g.hasShare(), err
-	})
-	if err == nil {
-		_ = g.Systemctl(ctx, "kill", unit) // it may have ended
+	}
+	for limited.Err() == nil {
+		if err := g.Systemctl(ctx, "stop --no-block", unit); err != nil {
+			return err
+		}
+		err := wait.Poll(limited, time.Second, 100*time.Millisecond, gone)
+		if err == nil {
+			_ = g.Systemctl(ctx, "kill", unit) // it may have ended
+		}
+		if !errors.Is(err, context.DeadlineExceeded) {
+			break
+		}
 	}
 	g.detachViews(limited, source)
 	return ctx.Err()
