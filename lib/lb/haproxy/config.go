@@ -89,8 +89,11 @@ func (l layout) configText(table lb.Table) string {
 	return head + hex.EncodeToString(h.Sum(nil)[:8]) + "\n" + body
 }
 
-// hasIDs reports whether the servers of a service need lb.ServerIDs.
-func hasIDs(v lb.Virtual) bool { return v.Scheduler == lb.BySite || v.Clients.IsValid() }
+// hasIDs reports whether the servers of a service need lb.ServerIDs. A consistent hash places each server by its ID, and
+// HAProxy 2.6 gives overlapping places to those that are added at run time without one.
+func hasIDs(v lb.Virtual) bool {
+	return v.Scheduler == lb.BySite || v.Scheduler == "sh" || v.Clients.IsValid()
+}
 
 // Options of a server.
 const (
