@@ -210,6 +210,10 @@ func TestHome(t *testing.T) {
 	if err := os.Symlink(h.Root, filepath.Join(h.Root, s.Home, "link")); err != nil {
 		t.Fatal(err)
 	}
+	// A run that was killed in makeLink leaves this behind.
+	if err := os.Symlink("../public_html", filepath.Join(h.Root, all, temporaryLink(s.Dir))); err != nil {
+		t.Fatal(err)
+	}
 	for range 2 {
 		if err := h.Remove(t.Context(), &s); err != nil {
 			t.Fatal(err)
@@ -218,8 +222,8 @@ func TestHome(t *testing.T) {
 	if _, err := os.Stat(outside); err != nil {
 		t.Error("a link was followed")
 	}
-	if _, err := os.Lstat(filepath.Join(h.Root, s.Dir)); !os.IsNotExist(err) {
-		t.Error("the home is left")
+	if left, err := os.ReadDir(filepath.Join(h.Root, all)); err != nil || len(left) > 0 {
+		t.Errorf("left in %s: %v, %v", all, left, err)
 	}
 }
 

@@ -233,7 +233,7 @@ func isEmpty(dir *os.File) bool {
 // have a web server follow it, or replace it with a file of root's. So makeLink makes it in the parent of
 // siteDir, changes its owner, and only then hard-links it into place.
 func makeLink(siteDir, linkDir *os.File, name, target string, uid int) error {
-	const temporary = ".link"
+	temporary := temporaryLink(siteDir.Name())
 	parent, err := unix.Openat(int(siteDir.Fd()), "..", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err == nil {
 		defer unix.Close(parent)
@@ -251,6 +251,11 @@ func makeLink(siteDir, linkDir *os.File, name, target string, uid int) error {
 		return &fs.PathError{Op: "link", Path: filepath.Join(linkDir.Name(), name), Err: err}
 	}
 	return nil
+}
+
+// temporaryLink returns the name that a new link has beside the directory of its site, until makeLink has finished.
+func temporaryLink(siteDir string) string {
+	return ".link-" + filepath.Base(siteDir)
 }
 
 // setModeAndOwner sets the mode of a directory, and then its owner: a directory that is not root's is complete.
@@ -299,6 +304,7 @@ func (h Homes) Remove(_ context.Context, s *site.Site) error {
 	}
 	defer parent.Close()
 	name := path.Base(s.Dir)
+	_ = parent.Remove(temporaryLink(name)) // It exists only if Make was killed.
 	if info, err := parent.Lstat(name); err == nil && info.IsDir() {
 		// Keep the user out: he could create files meanwhile.
 		if err := errors.Join(parent.Lchown(name, 0, 0), parent.Chmod(name, 0o700)); err != nil {
