@@ -2,6 +2,7 @@ package supervisor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -84,6 +85,9 @@ func (s *Supervisor) record(svc *service, change func(*unit.ProgramState)) {
 func (s *Supervisor) recordExit(svc *service, r *run, err error) {
 	s.countExit(svc.Name)
 	s.record(svc, func(state *unit.ProgramState) {
+		if errors.Is(err, syscall.ESTALE) { // It could not start in the first seconds after a takeover; see noteExit.
+			return
+		}
 		state.Ended = s.Now()
 		switch {
 		case r.failure != nil:

@@ -27,9 +27,15 @@ func TestStaleShareIsNoFaultOfTheSite(t *testing.T) {
 	worker := newWorker()
 	worker.site = &unit.Site{Domain: "shop.example"}
 	worker.Own = &site.Program{Name: "queue"}
+	s.sites["shop.example"] = worker.site
 
 	for range 2 {
-		s.exited(worker, &run{began: s.Now()}, &fs.PathError{Op: "stat", Path: "/srv/iwx/home/ann", Err: syscall.ESTALE})
+		stale := &fs.PathError{Op: "stat", Path: "/srv/iwx/home/ann", Err: syscall.ESTALE}
+		s.recordExit(worker, &run{began: s.Now()}, stale)
+		s.exited(worker, &run{began: s.Now()}, stale)
+	}
+	if state := s.ProgramState("shop.example", worker.Name); state.Name != "queue" || state.Result != "" {
+		t.Errorf("after a stale share, the program is recorded as %+v", state)
 	}
 	if notices := s.Notices(); notices != nil {
 		t.Errorf("a stale share caused %v", notices)
