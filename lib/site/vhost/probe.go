@@ -23,7 +23,7 @@ func (s *Server) HasSites() bool { return atomicfile.Exists(s.File(otherNamesFil
 // HasBacklog reports whether visitors are waiting to be accepted right now. That also happens in a healthy server, so it
 // is only a reason to call Probe.
 func (s *Server) HasBacklog() bool {
-	p, err := s.processes()
+	p, _, err := s.listenersOnly()
 	return err == nil && p.hasBacklog()
 }
 
@@ -33,7 +33,7 @@ func (s *Server) LongestPause() time.Duration { return s.plusReadingTime(8 * tim
 // Probe sends a request to the server's own listener on port 80, and returns a message if no response arrives, else "".
 // Any status will do. For a server that does not run, it returns WhyStopped.
 func (s *Server) Probe(ctx context.Context) (string, error) {
-	p, err := s.processes()
+	p, _, err := s.listenersOnly()
 	if err != nil {
 		return "", err
 	}

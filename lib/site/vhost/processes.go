@@ -36,25 +36,12 @@ type oldProcess struct {
 }
 
 // processes looks at the server's processes. It runs no program, so it is cheap enough to be called every second.
-func (s *Server) processes() (p processes, err error) {
-	main, err := host.ReadPID(s.belowRoot(s.pid))
-	if err != nil || main == 0 || programOf(main) != s.Name { // The file may be left from a crash.
+func (s *Server) processes() (processes, error) {
+	p, listening, err := s.listenersOnly()
+	if p.main == 0 {
 		return p, err
 	}
-	listening, err := sockets.ListeningTCP()
-	if err != nil {
-		return p, err
-	}
-	for inode := range tcpSockets(main) {
-		if listener, found := listening[inode]; found {
-			p.listeners = append(p.listeners, listener)
-		}
-	}
-	if len(p.listeners) == 0 { // It is starting, or in another network namespace.
-		return p, nil
-	}
-	p.main = main
-	children, err := workersOf(main)
+	children, err := workersOf(p.main)
 	for _, child := range children {
 		pid, _ := strconv.Atoi(child)
 		worker, gone := process.Get(pid)
@@ -63,6 +50,27 @@ func (s *Server) processes() (p processes, err error) {
 		}
 	}
 	return p, err
+}
+
+// listenersOnly is processes without the workers. It also returns all of the host's listeners, by inode.
+func (s *Server) listenersOnly() (p processes, listening map[uint32]sockets.TCP, err error) {
+	main, err := host.ReadPID(s.belowRoot(s.pid))
+	if err != nil || main == 0 || programOf(main) != s.Name { // The file may be left from a crash.
+		return p, nil, err
+	}
+	listening, err = sockets.ListeningTCP()
+	if err != nil {
+		return p, nil, err
+	}
+	for inode := range tcpSockets(main) {
+		if listener, found := listening[inode]; found {
+			p.listeners = append(p.listeners, listener)
+		}
+	}
+	if len(p.listeners) > 0 { // Otherwise it is starting, or in another network namespace.
+		p.main = main
+	}
+	return p, listening, nil
 }
 
 // add counts a child of the main process. Helpers, such as nginx's cache manager, have no TCP sockets, and do not count.

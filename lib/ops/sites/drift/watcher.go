@@ -19,9 +19,13 @@ import (
 // Times at which a node checks its sites by itself.
 const (
 	inspectEvery = time.Hour        // on average
-	inspectAgain = 10 * time.Second // after a fault, if the queue has gone on, and after a first error
+	inspectAgain = 10 * time.Second // after a fault, if the queue has gone on, and after the first errors
 	inspectRetry = time.Minute      // after further errors
 )
+
+// quickRetries is how many failed checks in a row are repeated after inspectAgain. They span the delay of an alert, so
+// that a check that is slow only while the server boots does not raise one.
+const quickRetries = 5
 
 // Watcher checks the sites on a node, at intervals and when the manager asks.
 type Watcher struct {
@@ -36,7 +40,7 @@ type Watcher struct {
 	orderV01  atomic.Uint64
 	report    atomic.Pointer[site.Report]
 	cache     atomic.Value // site.CacheCounts
-	stumbled  bool         // only the last check has failed, as it may while the server boots; the next one precedes an alert
+	failures  int          // the number of checks in a row that have failed
 }
 
 // Init prepares the watcher for use, and returns it.
@@ -116,7 +120,10 @@ func (w *Watcher) Once(ctx context.Context) {
 	}
 	report.Seen = asked
 	previous, current := w.report.Swap(report), report
-	w.stumbled = current.Error != "" && previous.Error == ""
+	w.failures++
+	if current.Error == "" {
+		w.failures = 0
+	}
 	w.Replayer.WakeReporter()
 
 	// Log changes.
@@ -152,15 +159,18 @@ func (w *Watcher) wait(ctx context.Context, before signs) bool {
 				w.Replayer.WakeReporter()
 			}
 			report, now := w.report.Load(), w.signs()
-			if w.stumbled || isCheckDue(report, w.Replayer.Status().Done, w.Server.Now().Sub(checkedAt)) || now.outdate(report, before) {
+			if isCheckDue(report, w.failures, w.Replayer.Status().Done, w.Server.Now().Sub(checkedAt)) || now.outdate(report, before) {
 				return true
 			}
 		}
 	}
 }
 
-// isCheckDue reports whether the result may have changed since the check. done is the last entry
-// that the node has replayed, and ago the time since the check.
-func isCheckDue(r *site.Report, done uint64, ago time.Duration) bool {
+// isCheckDue reports whether the result may have changed since the check. failures counts the failed checks in a row,
+// done is the last entry that the node has replayed, and ago the time since the check.
+func isCheckDue(r *site.Report, failures int, done uint64, ago time.Duration) bool {
+	if failures > 0 && failures <= quickRetries {
+		return true
+	}
 	return r.Count() > 0 && r.Done != done || (r.Error != "" || len(r.Failing) > 0) && ago >= inspectRetry
 }

@@ -13,19 +13,22 @@ func TestLookAgain(t *testing.T) {
 	drifted := site.Report{Done: 7, Drifts: []site.Drift{{Description: "user ann is missing"}}}
 	vain := site.Report{Done: 7, Error: "checking the sites took longer than 20s"}
 	for _, tt := range []struct {
-		report site.Report
-		done   uint64
-		ago    time.Duration
-		want   bool
+		report   site.Report
+		failures int
+		done     uint64
+		ago      time.Duration
+		want     bool
 	}{
-		{site.Report{Done: 7}, 8, time.Hour, false},
-		{drifted, 7, time.Hour, false},
-		{drifted, 8, 0, true},
-		{vain, 8, inspectRetry - 1, false},
-		{vain, 7, inspectRetry, true},
+		{site.Report{Done: 7}, 0, 8, time.Hour, false},
+		{drifted, 0, 7, time.Hour, false},
+		{drifted, 0, 8, 0, true},
+		{vain, 1, 7, inspectAgain, true},
+		{vain, 2, 7, inspectAgain, true},
+		{vain, quickRetries + 1, 8, inspectRetry - 1, false},
+		{vain, quickRetries + 1, 7, inspectRetry, true},
 	} {
-		if got := isCheckDue(&tt.report, tt.done, tt.ago); got != tt.want {
-			t.Errorf("%+v, entry %d, %s later: %t", tt.report, tt.done, tt.ago, got)
+		if got := isCheckDue(&tt.report, tt.failures, tt.done, tt.ago); got != tt.want {
+			t.Errorf("%+v, %d failures, entry %d, %s later: %t", tt.report, tt.failures, tt.done, tt.ago, got)
 		}
 	}
 }
