@@ -125,7 +125,8 @@ func Diagnose(m History, v Vitals, now time.Duration) (_ History, h Health, rest
 		pause *= 3 // The standby needs a moment in which no start is under way.
 	}
 	spared := v.PID != 0 && (v.Full != "" || v.Paused) // It may be waiting for space, or under repair.
-	if m.Asked = v.Silent && !stopped && !active && !spared && now-max(m.Worked, m.Restarted) >= pause; m.Asked {
+	m.Asked = v.Silent && !stopped && !active && !spared && now-max(m.Worked, m.Restarted) >= pause
+	if m.Asked {
 		m.Restarted = now
 	}
 	return m, h, m.Asked

@@ -96,6 +96,9 @@ func whileUnwritten(f Facts) Decision {
 		return decision(Waiting, "", "%s; the standby takes over if that lasts for %s", cause, limit)
 	case f.Witness == nil:
 		return decision(Refused, ByHand, "%s, but the witness does not answer, so it cannot confirm that", cause)
+	case f.Witness.Unwritten == 0:
+		return decision(Waiting, "if the sites are down, "+ByHand,
+			"%s, but the witness does not see that, or its version is too old to; the standby does not take over without it", cause)
 	case f.Unwritten() < WriteLimit:
 		return decision(Waiting, "", "%s; the standby takes over once the witness has seen that for %s too", cause, limit)
 	case !f.Members.Quorum:
