@@ -2,6 +2,7 @@ package database
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -23,7 +24,7 @@ func TestFailover(t *testing.T) {
 // testDrain checks that a promotion does not wait for the replica's attempt to connect to a primary that drops packets.
 // MariaDB 11.8 needs that help, whereas 10.11 interrupts the attempt by itself.
 func testDrain(f fixture) {
-	testenv.Need(f.T, "ip", "ss")
+	testenv.Need(f.T, "ip", "ss", "nft")
 	defer f.joinNetwork()()
 	_, err := command.Output(f.Context(), "ip", "link", "set", "lo", "up")
 	f.check(err)
@@ -52,6 +53,31 @@ func testDrain(f fixture) {
 	ctx, cancel := context.WithTimeout(f.Context(), testenv.Wait())
 	defer cancel()
 	f.check((&Replica{server: f.Server}).drain(ctx, status, CatchUp))
+
+	// A kernel that cannot close sockets depends on the packet filter, which must spare later connections.
+	attempt, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+	f.check(err)
+	defer unix.Close(attempt)
+	err = unix.Connect(attempt, &unix.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}, Port: address.Port})
+	if !errors.Is(err, unix.EINPROGRESS) {
+		f.Fatalf("the attempt is not pending: %v", err)
+	}
+	cleanUp := resetAttempts(ctx, address.String())
+	testenv.Until(f.T, "the attempt is refused", func() bool {
+		code, err := unix.GetsockoptInt(attempt, unix.SOL_SOCKET, unix.SO_ERROR)
+		return err == nil && unix.Errno(code) == unix.ECONNREFUSED
+	})
+	accepted, err := primary.Accept()
+	f.check(err)
+	defer accepted.Close()
+	later, err := net.DialTimeout("tcp", address.String(), testenv.Wait())
+	f.check(err)
+	defer later.Close()
+	cleanUp()
+	tables, err := command.Output(ctx, "nft", "list", "tables")
+	if err != nil || tables != "" {
+		f.Errorf("tables are left: %q, %v", tables, err)
+	}
 }
 
 // joinNetwork moves this goroutine into the server's network namespace, until leave is called.

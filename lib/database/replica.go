@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,7 +15,6 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
@@ -210,6 +208,16 @@ func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (c
 	return err == nil, cmp.Or(err, optionsErr)
 }
 
+// CatchesUp asks p again, and reports whether the replica applies everything that p has now within limit.
+func (r *Replica) CatchesUp(ctx context.Context, p *Primary, limit time.Duration) bool {
+	latest, _ := AskPrimary(p.open)
+	if latest == nil {
+		return false
+	}
+	current, _ := r.Check(ctx, latest, limit)
+	return current
+}
+
 // stoppedError returns the error for a replica of which a thread does not run. status is from replicaStatus.
 func (r *Replica) stoppedError(status map[string]string) error {
 	const start = "run on the standby: mariadb -e 'START SLAVE'"
@@ -311,13 +319,7 @@ func (r *Replica) drain(ctx context.Context, status map[string]string, limit tim
 			return err
 		}
 	}
-	if status["Slave_IO_Running"] == "Connecting" {
-		// MariaDB 11.8 cannot interrupt an attempt to connect, which takes a minute if the old primary drops packets.
-		// Without ss(8), or a kernel that can close sockets, the stop waits for that.
-		primary := net.JoinHostPort(status["Master_Host"], status["Master_Port"])
-		_, _ = command.Output(ctx, "ss", "--kill", "--tcp", "--numeric", "state", "syn-sent", "dst", primary)
-	}
-	if err := s.execLocally(ctx, "STOP SLAVE IO_THREAD"); err != nil {
+	if err := s.stopReceiving(ctx, status); err != nil {
 		return err
 	}
 	err := wait.Until(ctx, wait.Every(replicaCheck), within(limit, func() (bool, error) {

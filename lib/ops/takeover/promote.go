@@ -80,6 +80,7 @@ type promotion struct {
 	handover  *standby.Handover // the old manager keeps its addresses until this is closed
 	replica   bool              // the replica is known to have all of the manager's commits
 	primary   *database.Primary // as of the last awaitReplica
+	lag       time.Duration     // how long that waited for the replica, not counting a busy manager's time to answer
 	databases *databases
 }
 

@@ -42,7 +42,9 @@ func (p *promotion) awaitReplica(managerStopped bool) (hasReplica bool, err erro
 		return false, nil
 	}
 	p.primary = primary
+	took := wait.Stopwatch()
 	current, err := database.ReplicaOf(p.Server).Check(p.Ctx, primary, database.CatchUp)
+	p.lag = took()
 	if !current || err != nil && !managerStopped { // missing settings only count before the manager stops
 		return current, err
 	}
@@ -104,10 +106,12 @@ func KeepReplica(ctx context.Context, s *local.Server, dir string, primary *data
 	if state.Databases = primary != nil; primary == nil {
 		return nil, state.Write(dir)
 	}
+	copied := false
 	o.Replacing = func() error {
 		if atomicfile.IsMissing(s.StandbyKey) {
 			return errors.New("this server is no longer the standby")
 		}
+		copied = true
 		state.Replica = time.Time{}
 		return state.Write(dir)
 	}
@@ -117,6 +121,13 @@ func KeepReplica(ctx context.Context, s *local.Server, dir string, primary *data
 		state.Replica = o.Now
 	} else if replica.HasReceived(ctx, primary) {
 		state.Received = o.Now
+	}
+	if current && copied {
+		// The replica is only known to have what the manager had before the copy, which may have taken hours.
+		asked := s.Now()
+		if replica.CatchesUp(ctx, primary, o.Limit) {
+			state.Replica = asked
+		}
 	}
 	if status.Current = max(0, state.Replica.UnixMilli()); err != nil {
 		status.Error, status.Hint = fault.Message(err), fault.HintOf(err)
@@ -134,11 +145,10 @@ const briefLag = 10 * time.Second
 func (p *promotion) checkReplica() (err error) {
 	// A replica that took long to catch up has fallen behind again meanwhile, and visitors would wait for that.
 	for pass := 1; err == nil; pass++ {
-		took := wait.Stopwatch()
-		if p.replica, err = p.awaitReplica(false); err == nil && (took() < briefLag || p.replica && p.primary.Broken != nil || pass > 1 && p.known.Force) {
+		if p.replica, err = p.awaitReplica(false); err == nil && (p.lag < briefLag || p.replica && p.primary.Broken != nil || pass > 1 && p.known.Force) {
 			return nil
 		} else if err == nil && pass == 3 {
-			return fault.Hint(fault.New(fault.Failed, "the downtime would be too long: the database replica stays %s behind; the manager keeps serving", human.Duration(took().Round(time.Second))),
+			return fault.Hint(fault.New(fault.Failed, "the downtime would be too long: the database replica stays %s behind; the manager keeps serving", human.Duration(p.lag.Round(time.Second))),
 				"try again at a quieter time: iwx-standby promote\nor accept that downtime: iwx-standby promote --force")
 		}
 	}
