@@ -25,6 +25,7 @@ type Outage struct {
 type Watch struct {
 	starts []string // of its unit, since it last answered
 	failed bool     // one of them has failed
+	hung   bool     // the last trial write got no answer in time
 }
 
 // writeLimit is how long a working server may take for the trial write.
@@ -35,9 +36,12 @@ func (w *Watch) Check(ctx context.Context, here *local.Server) *Outage {
 	if here.Config.Database.Server == "" {
 		return nil
 	}
-	limited, cancel := fault.WithTimeout(ctx, writeLimit, "the database server")
-	defer cancel()
-	err := CheckWritable(limited, here)
+	write := func(ctx context.Context) error { return CheckWritable(ctx, here) }
+	isAlive := func() bool {
+		where, _, _ := locate(ctx, here)
+		return where != elsewhere && !ReplicaOf(here).Examine(ctx).Silent
+	}
+	err := w.tryWrite(ctx, write, isAlive)
 	if err == nil {
 		*w = Watch{}
 		return nil
@@ -47,7 +51,7 @@ func (w *Watch) Check(ctx context.Context, here *local.Server) *Outage {
 			Kind: condition.KindDatabases, State: "not writable", Severity: condition.Failed,
 			Detail: fault.Message(err), Hint: fault.HintOf(err),
 		},
-		Down: limited.Err() != nil || errors.Is(err, errAbsent) || slices.Contains(connectionErrors, errorNumber(err)),
+		Down: w.hung || errors.Is(err, errAbsent) || slices.Contains(connectionErrors, errorNumber(err)),
 	}
 	if where, _, _ := locate(ctx, here); where == elsewhere {
 		host, _ := here.Config.Database.Endpoint()
@@ -56,6 +60,25 @@ func (w *Watch) Check(ctx context.Context, here *local.Server) *Outage {
 	}
 	w.describe(outage, here.Identity.Name, ReplicaOf(here).Examine(ctx))
 	return outage
+}
+
+// tryWrite calls write with a time limit, and sets w.hung. On an overloaded manager, starting the client programs can
+// use up that time while the sites still work. So a server that is alive gets a second, longer try before an outage
+// begins.
+func (w *Watch) tryWrite(ctx context.Context, write func(context.Context) error, isAlive func() bool) error {
+	try := func(limit time.Duration) error {
+		limited, cancel := fault.WithTimeout(ctx, limit, "the database server")
+		defer cancel()
+		err := write(limited)
+		w.hung = err != nil && limited.Err() != nil
+		return err
+	}
+	wasHung := w.hung
+	err := try(writeLimit)
+	if w.hung && !wasHung && isAlive() {
+		return try(askLimit)
+	}
+	return err
 }
 
 // describeExternal completes the outage of a server that is not the manager's.
@@ -77,7 +100,7 @@ func (w *Watch) describe(outage *Outage, manager string, v failover.Vitals) {
 	c := &outage.Condition
 	name := "MariaDB on " + manager
 	if !v.Silent {
-		*w = Watch{}
+		w.starts, w.failed = nil, false
 		c.Headline = name + " does not accept writes"
 		if outage.Down {
 			c.Headline = name + " does not answer the sites"

@@ -1,7 +1,10 @@
 package database
 
 import (
+	"context"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"iwx/lib/cluster/failover"
 )
@@ -34,4 +37,38 @@ func TestOutageHeadline(t *testing.T) {
 			t.Errorf("step %d: hint %q", i, outage.Condition.Hint)
 		}
 	}
+}
+
+// A slow manager is not one whose sites are down, and waiting for it must not delay the checks during a real outage.
+func TestSlowTrialWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var watch Watch
+		for i, step := range []struct {
+			takes  time.Duration
+			alive  bool
+			hung   bool
+			waited time.Duration
+		}{
+			{takes: 20 * time.Second, alive: true, hung: false, waited: writeLimit + 20*time.Second},
+			{takes: time.Hour, alive: true, hung: true, waited: writeLimit + askLimit},
+			{takes: time.Hour, alive: true, hung: true, waited: writeLimit},
+			{takes: time.Second, alive: true, hung: false, waited: time.Second},
+			{takes: time.Hour, alive: false, hung: true, waited: writeLimit},
+		} {
+			write := func(ctx context.Context) error {
+				select {
+				case <-time.After(step.takes):
+					return nil
+				case <-ctx.Done():
+					return ctx.Err()
+				}
+			}
+			began := time.Now()
+			err := watch.tryWrite(t.Context(), write, func() bool { return step.alive })
+			waited := time.Since(began)
+			if (err != nil) != step.hung || watch.hung != step.hung || waited != step.waited {
+				t.Errorf("step %d: error %v and hung %t after %v; want %+v", i, err, watch.hung, waited, step)
+			}
+		}
+	})
 }

@@ -52,7 +52,7 @@ func (a *Alerter) Run(ctx context.Context) error {
 			config, a.next, a.tries = latest, map[string]time.Time{}, map[string]*wait.Backoff{}
 		}
 		took, spec := wait.Stopwatch(), a.Spec()
-		if a.Paused == nil || !a.Paused() {
+		if !a.isPaused() {
 			_ = daemon.Try(ctx, a.Log, "cannot check for problems to report", func(ctx context.Context) error { return a.sendDue(ctx, &spec) })
 		}
 		every := cmp.Or(a.Every, alertEvery)
@@ -64,6 +64,8 @@ func (a *Alerter) Run(ctx context.Context) error {
 		}
 	}
 }
+
+func (a *Alerter) isPaused() bool { return a.Paused != nil && a.Paused() }
 
 // sendDue finds the present problems, and sends the messages that are due in each way of spec. It saves what
 // was sent, so that the next daemon does not repeat it.
@@ -79,6 +81,9 @@ func (a *Alerter) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 	if len(ways) > 0 {
 		if found, err = a.Find(ctx); err != nil {
 			return err
+		}
+		if a.isPaused() {
+			return nil // The pause began during the checks, so they may have seen what it is meant to hide.
 		}
 		if a.Rule.Silences, err = a.Server.Store.Silences(ctx, a.Server.Now()); err != nil {
 			return err
