@@ -85,8 +85,8 @@ func (s *Site) Root() string { return cmp.Or(s.Docroot, site.RootName) }
 
 // MailDomain is a domain whose mail belongs to the account.
 type MailDomain struct {
-	Name     string `json:"name"`
-	SendOnly bool   `json:"send_only,omitempty"` // its mailboxes are elsewhere
-	Key      string `json:"dkim_key,omitempty"`  // for mail.Selector, as mail.NewKey returns it; "" for a new one
+	Name string `json:"name"`
+	mail.Route
+	Key string `json:"dkim_key,omitempty"` // for mail.Selector, as mail.NewKey returns it; "" for a new one
 	mail.Lists
 }

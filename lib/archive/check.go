@@ -373,6 +373,9 @@ func (a *Account) checkMail(own names) error {
 				return fmt.Errorf("mail domain %s: %w", d.Name, err)
 			}
 		}
+		if err := d.Route.Check(); err != nil {
+			return fault.Wrap(err, "mail domain %s", d.Name)
+		}
 		if err := cmp.Or(fault.Wrap(d.Normalize(), "mail domain %s", d.Name), domains.add("mail domain", d.Name)); err != nil {
 			return err
 		}

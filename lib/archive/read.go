@@ -76,6 +76,7 @@ func decode(data []byte) (*Account, error) {
 	case len(bytes.TrimSpace(data[d.InputOffset():])) > 0:
 		return nil, fmt.Errorf("line %d: text after the closing brace", line(d.InputOffset()))
 	}
+	a.FromFile()
 	return a, nil
 }
 

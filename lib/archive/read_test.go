@@ -57,6 +57,7 @@ func TestReadRefusesDescriptions(t *testing.T) {
 		{`select,insert`, `FILE`, `"FILE" is not a privilege`},
 		{`"zones": [{"name": "bücher.example"`, `"zones": [{"name": "example.net"`, "zone example.net is not a domain of the account"},
 		{`10 mx`, `10 mx\n$INCLUDE /etc/passwd`, "not valid data for the MX record"},
+		{`"mail_domains": [{"name": "bücher.example"`, `"mail_domains": [{"name": "bücher.example", "filtered": true, "filter_from": ["::/0"]`, "::/0 is too wide"},
 		{`"mail_domains": [{"name": "bücher.example"`, `"mail_domains": [{"name": "example.net"`, "mail domain example.net is not"},
 		{`Ann@bücher.example`, `ann@example.net`, "address ann@example.net is not in"},
 		{`$1$salt$`, `$1$sa:lt$`, "hash is truncated or damaged"},

@@ -66,7 +66,7 @@ func NewWriter(w io.Writer, compression string) (a *Writer, err error) {
 
 // Account writes the description. It fails if Read would refuse it, and does not change it.
 func (w *Writer) Account(a *Account) error {
-	data, err := json.MarshalIndent(a, "", "  ")
+	data, err := json.MarshalIndent(a.ForFile(), "", "  ")
 	if err != nil {
 		return err
 	}

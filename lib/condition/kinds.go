@@ -58,15 +58,17 @@ const (
 
 // Mail.
 const (
-	KindMail        = "mail"         // a result of iwx-mail check
-	KindSiteMail    = "site mail"    // a site has reached its sending limit
-	KindAccountMail = "account mail" // a mail account has reached its sending limit
-	KindMailLimit   = "mail limit"   // the mail server is close to one of its own limits
-	KindMailProxy   = "mail proxy"   // the ports for the PROXY protocol are unprotected
-	KindHeldMail    = "held mail"    // messages are waiting for the administrator
-	KindLateMail    = "late mail"    // messages have been deferred for too long
-	KindMailGrant   = "mail grant"   // sites are not signed for the mail domain that they are in, or a grant has lost its user
-	KindSmartHost   = "smart host"   // the smart host does not accept mail
+	KindMail         = "mail"          // a result of iwx-mail check
+	KindSiteMail     = "site mail"     // a site has reached its sending limit
+	KindAccountMail  = "account mail"  // a mail account has reached its sending limit
+	KindMailLimit    = "mail limit"    // the mail server is close to one of its own limits
+	KindMailProxy    = "mail proxy"    // the ports for the PROXY protocol are unprotected
+	KindHeldMail     = "held mail"     // messages are waiting for the administrator
+	KindLateMail     = "late mail"     // messages have been deferred for too long
+	KindMailGrant    = "mail grant"    // sites are not signed for the mail domain that they are in, or a grant has lost its user
+	KindSmartHost    = "smart host"    // the smart host does not accept mail
+	KindRejectedMail = "rejected mail" // a provider rejects most of the cluster's mail
+	KindMailMove     = "mail move"     // a domain's mail should go elsewhere, but its MX record still leads here
 )
 
 // Protection against the loss of the manager.

@@ -223,7 +223,8 @@ func (c *contents) checkTarget(s *Set, data string) (Severity, error) {
 	}
 	switch {
 	case s.Type == "CNAME" && c.followAliases(s.Name) == nil:
-		return Useless, fault.New(fault.Usage, "%s points back to it", prefix)
+		return Useless, fault.Hint(fault.New(fault.Usage, "%s points back to it", prefix),
+			"let the CNAME name a host that has an address; to see the names: iwx-dns list %s", c.zone)
 	case c.find(name) == nil && !c.inner[name] && !c.delegated(name) && !c.renamed(name): // RFC 4592 §2.2.2
 		return Mistake, fault.New(fault.Usage, "%s is not in the zone%s", prefix, dotHint)
 	}

@@ -13,16 +13,17 @@ func TestDoubts(t *testing.T) {
 	for _, tt := range []struct{ changes, want string }{
 		{"add shop TXT kept", ""},
 		{"add shop MX 10 mail", ""},
-		{"add shop AAAA 2001:db8::7", ""}, // the A record still follows the cluster
+		{"add shop AAAA 2001:db8::7", "shop.example.org leads only partly here: to the cluster's 192.0.2.80 2001:db8::80, but also to 2001:db8::7"},
 		{"add blog CNAME elsewhere.example.net", ""},
 		{"add a.b A 192.0.2.7|add c CNAME b", ""}, // b exists, since a.b is below it
 		{"add *.dev A 192.0.2.7|add c CNAME x.dev", ""},
 		{"add c CNAME nosuch", "c.example.org CNAME points to nosuch.example.org., which is not in the zone"},
 		{"add c DNAME nosuch", "c.example.org DNAME points to nosuch.example.org., which is not in the zone"},
-		{"edit shop A 192.0.2.7", "shop.example.org belongs to a site, but no longer points to the cluster's 192.0.2.80"},
-		{"edit @ A 192.0.2.7", "example.org belongs to a site, but no longer points to the cluster's 192.0.2.80"},
-		{"delete shop", "shop.example.org belongs to a site, but no longer points to the cluster's 192.0.2.80 2001:db8::80"},
-		{"delete shop|add shop CNAME elsewhere.example.net", "shop.example.org belongs to a site, but no longer points to the cluster's 192.0.2.80 2001:db8::80"},
+		{"edit shop A 192.0.2.7", "shop.example.org is pinned to 192.0.2.7, which the cluster does not have"},
+		{"edit @ A 192.0.2.7", "example.org is pinned to 192.0.2.7, which the cluster does not have"},
+		{"delete shop", "shop.example.org leads nowhere: its address was removed"},
+		{"delete shop|add shop CNAME elsewhere.example.net", "shop.example.org leads to elsewhere.example.net, outside the cluster's zones"},
+		{"add shop CNAME elsewhere.example.net", "shop.example.org leads to elsewhere.example.net, outside the cluster's zones"},
 		{"delete shop|add shop CNAME @", ""},
 		{"add www.example.net A 192.0.2.7", "www.example.net.example.org: is a trailing dot missing after www.example.net?"},
 		{"add h HTTPS 1 nosuch", "h.example.org HTTPS points to nosuch.example.org., which has no address"},
@@ -38,6 +39,9 @@ func TestDoubts(t *testing.T) {
 			}
 		}
 		warnings, err := z.Warnings(around(), before)
+		for _, finding := range (&world{T: t, zone: *z, cluster: around()}).review() {
+			warnings = append(warnings, finding.Detail)
+		}
 		if got := strings.Join(warnings, "; "); err != nil || got != tt.want {
 			t.Errorf("%s: %q, %v; want %q", tt.changes, got, err, tt.want)
 		}
@@ -66,7 +70,6 @@ func TestBad(t *testing.T) {
 		{"add a PTR x|add @ NS 192.0.2.1", "example.org NS points to 192.0.2.1, which is an address instead of a name"},
 		{"add @ MX 10 192.0.2.1", "example.org MX points to 192.0.2.1, which is an address instead of a name"},
 		{"add _x SRV 0 0 1 2001:db8::1", "is not"},
-		{"add shop CNAME example.net", "shop.example.org belongs to a site, but no longer points to the cluster's 192.0.2.80"},
 		{"add shop NS ns.example.net", "shop.example.org belongs to a site, but no longer points to the cluster's 192.0.2.80"},
 		{"add in NS ns.example.net", "a.in.example.org belongs to a site, but no longer points to the cluster's 192.0.2.80"},
 		{"add _a AAAA 2001:db8::1", "_a.example.org is not a valid host name and cannot have AAAA records"},

@@ -2,14 +2,9 @@ package dns
 
 import (
 	"cmp"
-	_ "embed"
-	"errors"
-	"net/netip"
 	"slices"
 	"strings"
-	"text/template"
 
-	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
 
@@ -24,44 +19,77 @@ func (z *Zone) Compose(cluster *Defaults) ([]Set, error) {
 }
 
 func (z *Zone) compose(cluster *Defaults, generated []Set) []Set {
-	replaced := map[Key]bool{}
-	hasOwn, hasOwnCNAME := map[string]bool{}, map[string]bool{} // by name: the administrator's records
-	for i := range z.Sets {
-		set := &z.Sets[i]
-		replaced[set.Key()] = true
-		if len(set.Data) > 0 {
-			hasOwn[set.Name] = true
-			hasOwnCNAME[set.Name] = hasOwnCNAME[set.Name] || set.Type == "CNAME" && set.Name != Apex
-		}
-	}
-	generated = lists.Filter(generated, func(set Set) bool { // A CNAME cannot share its name.
-		return len(set.Data) > 0 && !hasOwnCNAME[set.Name] && !(set.Type == "CNAME" && hasOwn[set.Name])
-	})
-	list := lists.Filter(generated, func(set Set) bool { return !replaced[set.Key()] })
-	for _, own := range z.Sets {
-		if data := append(z.inherited(own, generated), own.Data...); len(data) > 0 {
-			list = append(list, Set{Name: own.Name, Type: own.Type, TTL: own.TTL, Data: data, Custom: len(own.Data) > 0})
-		}
-	}
-	list = z.addNameServers(list, cluster)
+	list := z.merge(generated)
+	z.addNameServers(list, cluster)
 	for _, set := range z.Texts { // the challenges of a certificate authority
-		if present := lookupSet(list, set.Key()); present != nil {
+		if present := list.find(set.Key()); present != nil {
 			present.Data = slices.Concat(present.Data, set.Data)
-		} else if !hasOwnCNAME[set.Name] { // beside a CNAME it would make the zone invalid: let the challenge fail
-			list = append(list, set)
+		} else if !list.has(Key{set.Name, "CNAME"}) { // Beside a CNAME it would make the zone invalid: let the challenge fail.
+			list.add(set)
 		}
 	}
-	slices.SortFunc(list, compareSets)
-	return list
+	slices.SortFunc(list.list, compareSets)
+	return list.list
+}
+
+// merge combines the generated sets with the administrator's.
+func (z *Zone) merge(generated []Set) *sets {
+	own := setsOf(z.Sets)
+	active := z.active(generated)
+	merged := &sets{}
+	for _, set := range active.list {
+		if !own.has(set.Key()) {
+			merged.add(set)
+		}
+	}
+	for _, set := range z.Sets {
+		data := slices.Concat(z.inherited(set, active), set.Data)
+		if len(data) > 0 {
+			merged.add(Set{Name: set.Name, Type: set.Type, TTL: set.TTL, Data: data, Custom: len(set.Data) > 0})
+		}
+	}
+	return merged
+}
+
+// active returns the generated sets that no record of another type displaces. This is the one rule for names, in every
+// kind of zone: a name keeps its generated addresses unless the administrator has given it an address of either family,
+// or a CNAME. To keep one family all the same, it takes a set that says so with Follows.
+func (z *Zone) active(generated []Set) *sets {
+	own := setsOf(z.Sets)
+	hasRecords := map[string]bool{}
+	for _, set := range z.Sets {
+		hasRecords[set.Name] = hasRecords[set.Name] || len(set.Data) > 0
+	}
+	active := &sets{}
+	for _, set := range generated {
+		switch {
+		case len(set.Data) == 0:
+		case set.Name != Apex && len(own.get(Key{set.Name, "CNAME"}).Data) > 0: // A CNAME cannot share its name.
+		case set.Type == "CNAME" && hasRecords[set.Name]:
+		case isAddress(set.Type) && own.get(otherFamily(set.Key())).replaces() && !own.get(set.Key()).Follows:
+		default:
+			active.add(set)
+		}
+	}
+	return active
+}
+
+// otherFamily turns the key of A records into that of the name's AAAA records, and the reverse.
+func otherFamily(key Key) Key {
+	if key.Type == "A" {
+		return Key{key.Name, "AAAA"}
+	}
+	return Key{key.Name, "A"}
 }
 
 // inherited returns the data of the generated records that are served along with one of the administrator's sets.
-func (z *Zone) inherited(s Set, generated []Set) []string {
+func (z *Zone) inherited(s Set, active *sets) []string {
+	generated := active.get(s.Key()).Data
 	needsSPF := func(d MailDomain) bool { return !d.Copied && d.Name == fullName(s.Name, z.Name) }
-	if !s.Follows && (s.Type != "TXT" || len(s.Data) == 0 || !slices.ContainsFunc(z.Mail, needsSPF)) {
+	if len(generated) == 0 || !s.Follows && (s.Type != "TXT" || len(s.Data) == 0 || !slices.ContainsFunc(z.Mail, needsSPF)) {
 		return nil
 	}
-	data := without(findSet(generated, s.Key()).Data, slices.Concat(s.Data, s.Except)...)
+	data := without(generated, slices.Concat(s.Data, s.Except)...)
 	return lists.Filter(data, func(data string) bool { return s.Follows || IsSPF(data) })
 }
 
@@ -73,46 +101,54 @@ func without(data []string, others ...string) []string {
 
 // addNameServers gives the cluster's servers in turn to those configured name servers in the zone that have no address.
 // BIND would not load the zone otherwise.
-func (z *Zone) addNameServers(list []Set, cluster *Defaults) []Set {
-	l := sets{list}
+func (z *Zone) addNameServers(list *sets, cluster *Defaults) {
+	first := len(list.list)
 	for i, full := range cluster.Nameservers {
-		if name, inZone := relativeName(full, z.Name); inZone && len(cluster.Servers) > 0 {
-			c := contentsOf(z.Name, l.list)
-			if at := c.find(name); at["A"] == nil && at["AAAA"] == nil && at["CNAME"] == nil && !c.delegated(name) && !z.delegates(name) {
-				l.addAddresses(name, cluster.Servers[i%len(cluster.Servers)].Addrs)
-			}
+		name, inZone := relativeName(full, z.Name)
+		if !inZone || len(cluster.Servers) == 0 {
+			continue
+		}
+		c := contentsOf(z.Name, list.list)
+		at := c.find(name)
+		if at["A"] == nil && at["AAAA"] == nil && at["CNAME"] == nil && !c.delegated(name) && !z.delegates(name) {
+			list.addAddresses(name, cluster.Servers[i%len(cluster.Servers)].Addrs)
 		}
 	}
-	for i := len(list); i < len(l.list); i++ {
-		l.list[i].TTL = findSet(z.Sets, l.list[i].Key()).TTL
+	for i := first; i < len(list.list); i++ {
+		list.list[i].TTL = findSet(z.Sets, list.list[i].Key()).TTL
 	}
-	return l.list
 }
 
-// Compare counts the records that are in both lists, only in after, and only in before. It ignores TTLs. A
-// record in both counts as kept only if it is the administrator's in after, and not a default of the
-// cluster.
+// Compare counts the records that are in both lists, only in after, and only in before. It ignores TTLs and the zone's
+// own name servers, which no zone file changes.
 func Compare(before, after []Set) (kept, added, deleted int) {
-	old := map[string]bool{}
-	defaults := 0
-	for _, set := range before {
-		for _, data := range set.Data {
-			old[set.Name+" "+set.Type+" "+data] = true
+	old, current := countedRecords(before), countedRecords(after)
+	for record := range current {
+		if old[record] {
+			kept++
 		}
 	}
-	for _, set := range after {
+	return kept, len(current) - kept, len(old) - kept
+}
+
+func countedRecords(list []Set) map[string]bool {
+	records := map[string]bool{}
+	for _, set := range WithoutNameServers(list) {
 		for _, data := range set.Data {
-			switch {
-			case !old[set.Name+" "+set.Type+" "+data]:
-				added++
-			case set.Custom:
-				kept++
-			default:
-				defaults++
-			}
+			records[set.Name+" "+set.Type+" "+data] = true
 		}
 	}
-	return kept, added, len(old) - kept - defaults
+	return records
+}
+
+// WithoutNameServers returns the composed sets of a zone, except for its own NS records and their generated addresses.
+func WithoutNameServers(list []Set) []Set {
+	isServer := map[string]bool{}
+	for _, name := range findSet(list, Key{Apex, "NS"}).Data {
+		label, _, _ := strings.Cut(name, ".")
+		isServer[label] = true
+	}
+	return lists.Filter(list, func(set Set) bool { return set.Key() != Key{Apex, "NS"} && (set.Custom || !isServer[set.Name]) })
 }
 
 func compareSets(a, b Set) int {
@@ -134,146 +170,4 @@ func rank(kind string) int {
 		return i
 	}
 	return 3
-}
-
-// defaults returns the records that the cluster gives a zone: its name servers, the delegations of zones
-// below it, the records of the template unless the zone is imported, the addresses of sites in it, and its mail records.
-func (z *Zone) defaults(cluster *Defaults) ([]Set, error) {
-	list := &sets{}
-	list.nameServers(Apex, z.Name, cluster)
-	for _, cut := range z.Cuts {
-		list.nameServers(cut, cut+"."+z.Name, cluster)
-	}
-	if !z.Imported || z.Kept {
-		made, err := fromTemplate(z.Name, cluster)
-		if err != nil {
-			return nil, err
-		}
-		list.list = append(list.list, slices.DeleteFunc(made, func(set Set) bool {
-			return list.has(set.Key()) || z.delegates(set.Name) || z.Kept && isAddress(set.Type) && (set.Name == Apex || set.Name == "www")
-		})...)
-	}
-	for _, host := range z.SiteNames() {
-		if host == Apex && !z.Imported { // The template decides.
-			continue
-		}
-		// A site gets the cluster's addresses, unless its name has an alias, or in an imported zone an
-		// address of either type.
-		overrides := func(set Set) bool {
-			return set.Name == host && !set.Follows && (set.Type == "CNAME" || z.Imported && isAddress(set.Type))
-		}
-		if !slices.ContainsFunc(list.list, overrides) && !slices.ContainsFunc(z.Sets, overrides) {
-			list.addAddresses(host, cluster.Web)
-		}
-	}
-	z.addMail(list, cluster)
-	return list.list, nil
-}
-
-// delegates reports whether a name lies in a zone beneath this one.
-func (z *Zone) delegates(name string) bool {
-	return slices.ContainsFunc(z.Cuts, func(cut string) bool { return Within(name, cut) })
-}
-
-// sets collects sets.
-type sets struct{ list []Set }
-
-func (l *sets) has(key Key) bool { return lookupSet(l.list, key) != nil }
-
-// nameServers adds the NS records for zone at name, which is the apex or a delegation. They name the
-// configured name servers. If there are none, they name each server of the cluster as ns-SERVER in zone, and
-// its addresses are added as glue.
-func (l *sets) nameServers(name, zone string, cluster *Defaults) {
-	set := Set{Name: name, Type: "NS", TTL: DefaultTTL}
-	set.Data = lists.Map(cluster.Nameservers, func(n string) string { return n + "." })
-	if len(set.Data) == 0 {
-		for _, server := range cluster.Servers {
-			if host := "ns-" + strings.NewReplacer(".", "-", "_", "-").Replace(strings.ToLower(server.Name)); len(server.Addrs) > 0 {
-				set.Data = append(set.Data, host+"."+zone+".")
-				if name != Apex {
-					host += "." + name
-				}
-				l.addAddresses(host, server.Addrs)
-			}
-		}
-	}
-	if len(set.Data) > 0 {
-		l.list = append(l.list, set)
-	}
-}
-
-// addAddresses adds the A and AAAA records of a name.
-func (l *sets) addAddresses(name string, addrs []netip.Addr) {
-	for _, kind := range []string{"A", "AAAA"} {
-		set := Set{Name: name, Type: kind, TTL: DefaultTTL}
-		for _, addr := range addrs {
-			if addressType(addr) == kind {
-				set.Data = append(set.Data, addr.Unmap().String())
-			}
-		}
-		if len(set.Data) > 0 && !l.has(set.Key()) {
-			l.list = append(l.list, set)
-		}
-	}
-}
-
-// builtin is the built-in template of a site's zone. A template is a zone file with Fields for text/template.
-// It has neither a SOA record nor NS records at the apex.
-//
-//go:embed default.zone
-var builtin string
-
-// Fields are the fields of a template.
-type Fields struct {
-	Domain string    // of the zone, without a final dot
-	Web    []Address // that serve sites
-	Mail   []Address // that accept mail
-}
-
-// Address is an address with the type of its record.
-type Address struct {
-	Type string // A or AAAA
-	Addr netip.Addr
-}
-
-func addresses(list []netip.Addr) []Address {
-	return lists.Map(list, func(addr netip.Addr) Address { return Address{addressType(addr), addr.Unmap()} })
-}
-
-func addressType(addr netip.Addr) string {
-	if addr.Is4() || addr.Is4In6() {
-		return "A"
-	}
-	return "AAAA"
-}
-
-// fromTemplate renders the template of zones for the zone of a site, and returns its records. It fails if
-// the template is invalid, or makes records outside of the zone or ones that BIND refuses.
-func fromTemplate(zone string, cluster *Defaults) ([]Set, error) {
-	bad := func(err error) error { return fault.New(fault.Failed, "zone template: %w", err) }
-	t, err := template.New("default.zone").Option("missingkey=error").Parse(cmp.Or(cluster.Template, builtin))
-	if err != nil {
-		return nil, bad(err)
-	}
-	var b strings.Builder
-	if err := t.Execute(&b, Fields{Domain: zone, Web: addresses(cluster.Web), Mail: addresses(cluster.Mail)}); err != nil {
-		return nil, bad(err)
-	}
-	f, err := Read(Source{Name: "default.zone", Text: []byte(b.String()), Zone: zone})
-	if errors.Is(err, errEmpty) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, bad(err)
-	}
-	if i := slices.IndexFunc(f.LeftOut, func(l LeftOut) bool { return l.Why == outside }); i >= 0 {
-		return nil, bad(fault.Errorf("%s: %s", strings.Join(f.LeftOut[i].Records, ", "), outside))
-	}
-	contents := contentsOf(zone, f.Sets)
-	for i := range f.Sets {
-		if err := contents.whyRefused(&f.Sets[i]); err != nil {
-			return nil, bad(err)
-		}
-	}
-	return f.Sets, nil
 }

@@ -40,18 +40,24 @@ type Set struct {
 	Except  []string `json:"except,omitempty"`
 }
 
+// replaces reports whether the administrator's set has records that take the place of the generated ones.
+func (s Set) replaces() bool { return !s.Follows && len(s.Data) > 0 }
+
+// isRemoval reports whether the administrator has a set that only hides the generated one.
+func isRemoval(s *Set) bool { return s != nil && !s.Follows && len(s.Data) == 0 }
+
 // Key identifies a Set in a zone.
 type Key struct{ Name, Type string }
 
 // Key returns the set's name and type.
-func (s *Set) Key() Key { return Key{s.Name, s.Type} }
+func (s Set) Key() Key { return Key{s.Name, s.Type} }
 
 // Zone is a zone, as the state has it.
 type Zone struct {
 	Name     string `json:"name"`            // A-labels, lower case, no final dot
 	Imported bool   `json:"alone,omitempty"` // its only defaults are SOA and NS records
 	Kept     bool   `json:"kept,omitempty"`  // it has outlived its site, and is Imported only while no site has its name
-	Sets     []Set  `json:"sets,omitempty"`  // the administrator's; one without Data hides a default
+	Sets     []Set  `json:"sets,omitempty"`  // the administrator's; one without Data is a removal, unless it Follows
 	Shift    uint32 `json:"shift,omitempty"` // how far its serial is ahead of the time, see FollowSerial
 
 	IsSite bool        `json:"-"` // it is Imported, and a site has its name
@@ -99,6 +105,10 @@ type Defaults struct {
 	Backups []Host   // that accept mail while the manager is down
 	Senders []string // SPF mechanisms for the addresses from which mail leaves
 	Relay   []string // those of the smart host
+
+	// Only a Resolver uses these.
+	VIPs    []netip.Addr // all virtual IPs, whatever they serve
+	GivenUp []netip.Addr // addresses that the cluster once had
 }
 
 // Needed returns the zones to serve, sorted by name, with their Hosts and Cuts. siteNames are the domains

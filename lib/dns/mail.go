@@ -11,6 +11,8 @@ import (
 type MailDomain struct {
 	Name     string
 	SendOnly bool
+	Filtered bool   // its mail reaches the mailboxes here through an outside filter
+	Moved    bool   // it is send-only now, but senders may remember its former MX records, so their hosts keep an address
 	Selector string // of its DKIM key
 	DKIM     string // the text of that key's record; "" if it has no key
 
@@ -37,17 +39,19 @@ func (z *Zone) MailRecords(cluster *Defaults, d MailDomain) []Set {
 	var l sets
 	name := func(prefix string) string { return z.Relative(prefix + d.Name) }
 	add := func(prefix, kind string, data ...string) {
-		l.list = append(l.list, Set{Name: name(prefix), Type: kind, TTL: DefaultTTL, Data: data})
+		l.add(Set{Name: name(prefix), Type: kind, TTL: DefaultTTL, Data: data})
 	}
 	receives := !d.SendOnly && len(cluster.Mail) > 0
-	if receives {
+	if receives || d.Moved {
 		l.addAddresses(name("mail."), cluster.Mail)
 		servers := []string{d.MX()}
 		for _, node := range cluster.Backups {
 			l.addAddresses(name(BackupHost(node.Name)+"."), node.Addrs[:1])
 			servers = append(servers, "20 "+BackupHost(node.Name)+"."+d.Name+".")
 		}
-		add("", "MX", servers...)
+		if receives {
+			add("", "MX", servers...)
+		}
 	}
 	add("", "TXT", Quote(strings.Join(slices.Concat([]string{spf, "mx"}, cluster.Senders, cluster.Relay, []string{"~all"}), " ")))
 	if d.DKIM != "" {
@@ -67,7 +71,7 @@ func (z *Zone) MailRecords(cluster *Defaults, d MailDomain) []Set {
 // addMail adds the records of the zone's mail domains to those of the template, which take precedence.
 func (z *Zone) addMail(l *sets, cluster *Defaults) {
 	if d := z.MailDomain(z.Name); d == nil && z.Kept || d != nil && d.SendOnly && !d.Copied {
-		if mx := lookupSet(l.list, Key{Apex, "MX"}); mx != nil {
+		if mx := l.find(Key{Apex, "MX"}); mx != nil {
 			mx.Data = without(mx.Data, MailDomain{Name: z.Name}.MX())
 		}
 	}
@@ -80,18 +84,50 @@ func (z *Zone) addMail(l *sets, cluster *Defaults) {
 			!slices.ContainsFunc(slices.Concat(l.list, z.Sets), setsAddress) {
 			l.addAddresses(name, cluster.Mail)
 		}
+		z.addSpareHost(l, cluster, d)
 		// Nothing may refer to the mail server's name while that leads to another host.
-		d.SendOnly = d.SendOnly || z.ForeignMailHost(cluster, d) != nil
+		if z.ForeignMailHost(cluster, d) != nil {
+			d.SendOnly, d.Moved = true, false
+		}
 		for _, set := range z.MailRecords(cluster, d) {
-			switch present := lookupSet(l.list, set.Key()); {
+			switch present := l.find(set.Key()); {
 			case l.has(Key{set.Name, "CNAME"}) || z.delegates(set.Name):
 			case present == nil:
-				l.list = append(l.list, set)
+				l.add(set)
 			case set.Type == "TXT" || set.Type == "MX" && slices.Contains(present.Data, d.MX()):
 				present.Data = append(present.Data, without(set.Data, present.Data...)...)
 			}
 		}
 	}
+}
+
+// spareHost is the mail server's name, relative to each domain, if the usual one is a CNAME. An MX record must not name a
+// CNAME (RFC 2181 §10.3), and its target may be anything, such as a provider's webmail.
+const spareHost = "mx-iwx"
+
+// needsSpareHost reports whether the administrator has made the mail server's name a CNAME, but left the MX records to iwx.
+func (z *Zone) needsSpareHost(d MailDomain) bool {
+	if d.SendOnly || d.Copied || len(findSet(z.Sets, Key{z.Relative("mail." + d.Name), "CNAME"}).Data) == 0 {
+		return false
+	}
+	own := z.Stored(Key{z.Relative(d.Name), "MX"})
+	return own == nil || own.Follows
+}
+
+// addSpareHost puts spareHost in the place of the domain's usual mail server, if that is needed.
+func (z *Zone) addSpareHost(l *sets, cluster *Defaults, d MailDomain) {
+	name := z.Relative(d.Name)
+	if !z.needsSpareHost(d) || len(cluster.Mail) == 0 || l.has(Key{name, "CNAME"}) || z.delegates(name) {
+		return
+	}
+	mx := l.get(Key{name, "MX"})
+	if len(mx.Data) > 0 && !slices.Contains(mx.Data, d.MX()) { // The template sends mail another way.
+		return
+	}
+	host := spareHost + "." + d.Name
+	mx.Data = append(without(mx.Data, d.MX()), "10 "+host+".")
+	l.add(mx)
+	l.addAddresses(z.Relative(host), cluster.Mail)
 }
 
 // ForeignMailHost returns the administrator's records that keep the name of a domain's mail server from the cluster.
@@ -118,6 +154,7 @@ func (z *Zone) SetMX(name string, data []string) {
 // goes. So do the copies of a Copied domain, and the MX records that lead a send-only domain to the cluster.
 func (z *Zone) FollowMail(cluster *Defaults, d MailDomain) {
 	hosted := d
+	hosted.Moved = false
 	hosted.SendOnly = z.ForeignMailHost(cluster, d) != nil
 	for _, set := range z.MailRecords(cluster, hosted) {
 		own := z.Stored(set.Key())

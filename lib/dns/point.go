@@ -30,6 +30,25 @@ func (z *Zone) Reset(name string, kinds ...string) {
 	z.Sets = slices.DeleteFunc(slices.Clone(z.Sets), func(s Set) bool { return s.Name == name && slices.Contains(kinds, s.Type) })
 }
 
+// Revert is Reset for one type, as the administrator asks for it. A name that was removed returns with both address
+// families. changed is false if there was nothing to undo.
+func (z *Zone) Revert(cluster *Defaults, key Key) (changed bool, err error) {
+	own := z.Stored(key)
+	if own == nil {
+		return false, nil
+	}
+	if other := otherFamily(key); isAddress(key.Type) && isRemoval(own) && isRemoval(z.Stored(other)) {
+		z.Reset(other.Name, other.Type)
+	}
+	z.Reset(key.Name, key.Type)
+	generated, err := z.defaults(cluster)
+	if err != nil {
+		return false, err
+	}
+	z.tidyAddresses(key.Name, setsOf(generated))
+	return true, nil
+}
+
 // Elsewhere returns the records because of which a site's name does not lead to the cluster alone, such as
 // "example.org A 192.0.2.1". sets are the zone's composed records.
 func (z *Zone) Elsewhere(cluster *Defaults, sets []Set, name string) (records []string) {
@@ -39,6 +58,9 @@ func (z *Zone) Elsewhere(cluster *Defaults, sets []Set, name string) (records []
 		return strings.Contains(data, "hint=") && !slices.ContainsFunc(addrs, func(addr string) bool { return strings.Contains(data, addr) })
 	}
 	for _, set := range z.Sets {
+		if set.Follows && len(set.Data) == 0 {
+			continue
+		}
 		if set.Name == name && leadsSomewhere(set.Type) && (!isHere || slices.ContainsFunc(set.Data, hintsElsewhere)) {
 			records = append(records, strings.TrimSpace(fullName(name, z.Name)+" "+set.Type+" "+strings.Join(set.Data, " ")))
 		}
@@ -74,3 +96,6 @@ func (z *Zone) CanHold(cluster *Defaults, full string) bool {
 	name := z.Relative(full)
 	return name == Apex || !contents.delegated(name) && contents.at[name]["NS"] == nil && contents.at[name]["CNAME"] == nil
 }
+
+// addresses returns the addresses that resolvers find for a name in the zone.
+func (c *contents) addresses(name string) []string { return addressesIn(c.followAliases(name)) }

@@ -19,62 +19,62 @@ type Finding struct {
 
 // The kinds of findings. All but Broken may be intended.
 const (
-	Broken    = "broken"         // a mail or name server cannot be found, or signatures cannot be verified
-	MailRoute = "mail route"     // the MX records disagree with where the cluster delivers
-	StaleMail = "mail records"   // they are missing, or differ from the generated ones
-	Pinned    = "pinned address" // it replaces a generated one, and is not the cluster's
+	Broken    = "broken"       // a mail or name server cannot be found, or signatures cannot be verified
+	MailRoute = "mail route"   // the MX records disagree with where the cluster delivers
+	StaleMail = "mail records" // they are missing, or differ from the generated ones
+
+	// These say where a name leads. A name has at most one of them.
+	Pinned        = "pinned address" // its own addresses replace the generated ones, and none is the cluster's
+	Elsewhere     = "elsewhere"      // a CNAME or a delegation leads away from the cluster
+	PartlyHere    = "partly here"    // only some of its addresses are the cluster's
+	Nowhere       = "no address"
+	FormerAddress = "former address" // the cluster has given up one of its addresses
 )
 
 // Review returns the findings for one of the zones. It follows names into the others, but asks no name server.
-func (x Index) Review(z *Zone, cluster *Defaults) (found []Finding) {
-	if z.Mail == nil && !slices.ContainsFunc(z.Sets, func(s Set) bool { return s.Type == "MX" || s.Type == "NS" || isAddress(s.Type) }) {
+func (r *Resolver) Review(z *Zone) []Finding {
+	decidesAnswers := func(s Set) bool {
+		return leadsSomewhere(s.Type) || slices.Contains([]string{"MX", "NS", "DNAME"}, s.Type) ||
+			slices.ContainsFunc(s.Data, IsSPF)
+	}
+	if z.Mail == nil && !slices.ContainsFunc(z.Sets, decidesAnswers) && r.delegation(z, z.Name) == "" {
 		return nil
 	}
-	generated, err := z.defaults(cluster)
-	if err != nil { // Whoever serves the zone reports that.
+	view := r.view(z)
+	if view == nil { // The status reports a zone that cannot be composed.
 		return nil
 	}
-	served := z.compose(cluster, generated)
-	cluster.Managers.follow(z.Name, served)
-	known := map[*Zone]*contents{z: contentsOf(z.Name, served)}
-	arrives := map[string]bool{} // by the data of MX records, whether they lead to the cluster
-	for _, set := range lists.Filter(served, func(s Set) bool { return s.Type == "MX" || s.Type == "NS" }) {
+	found := slices.Concat(r.reviewServers(z), r.reviewNames(z), z.reviewSenders(r.cluster))
+	for _, d := range z.Mail {
+		found = slices.Concat(found, r.reviewRoute(z, d), z.reviewMail(r.cluster, d, view.served))
+	}
+	return found
+}
+
+// reviewServers finds the MX and NS records whose hosts are in one of the zones, but cannot be found there.
+func (r *Resolver) reviewServers(z *Zone) (found []Finding) {
+	for _, set := range r.view(z).served {
+		if set.Type != "MX" && set.Type != "NS" {
+			continue
+		}
 		for _, data := range set.Data {
-			other, domain := x.Of(Target(data)), fullName(set.Name, z.Name)
-			if other == nil {
+			other, domain := r.zones.Of(Target(data)), fullName(set.Name, z.Name)
+			if other == nil || r.view(other) == nil {
 				continue
 			}
-			if known[other] == nil {
-				list, _ := other.Compose(cluster)
-				known[other] = contentsOf(other.Name, list)
-			}
-			host := other.Relative(Target(data))
-			arrives[data] = slices.ContainsFunc(known[other].addresses(host), cluster.has)
+			view, host := r.view(other), other.Relative(Target(data))
 			prefix := fmt.Sprintf("%s %s points to %s., which", domain, set.Type, Target(data))
-			if _, err := known[other].checkServerName(&set, host, prefix, ""); err != nil {
+			if _, err := view.checkServerName(&set, host, prefix, ""); err != nil {
 				hint := fault.HintOf(err)
-				if alias := known[other].find(host)["CNAME"]; alias != nil {
+				if alias := view.find(host)["CNAME"]; alias != nil {
 					hint += fmt.Sprintf(": iwx-dns edit %s %s %s %s", z.Name, set.Name, set.Type, data[:strings.LastIndexByte(data, ' ')+1]+alias.Data[0])
 				}
 				found = append(found, Finding{Broken, domain, err.Error(), hint})
-			} else if !x.reaches(Target(data), map[string]bool{}) {
+			} else if !r.zones.reaches(Target(data), map[string]bool{}) {
 				found = append(found, Finding{Broken, domain, prefix + " can only be found through name servers that depend on each other",
 					fmt.Sprintf("iwx-dns add %s %s A ADDRESS", other.Name, host)})
 			}
 		}
-	}
-	sites := lists.Set(z.SiteNames())
-	for _, own := range z.Sets {
-		if isAddress(own.Type) && !own.Follows && (z.Imported && sites[own.Name] || !z.Imported && lookupSet(generated, own.Key()) != nil) {
-			if others := slices.DeleteFunc(slices.Clone(findSet(served, own.Key()).Data), cluster.has); len(others) > 0 {
-				name := fullName(own.Name, z.Name)
-				detail := fmt.Sprintf("%s is pinned to %s, which the cluster does not have", name, strings.Join(others, " "))
-				found = append(found, Finding{Pinned, name, detail, z.resetHint(own.Key())})
-			}
-		}
-	}
-	for _, d := range z.Mail {
-		found = slices.Concat(found, z.reviewRoute(cluster, d, served, arrives), z.reviewMail(cluster, d, served))
 	}
 	return found
 }
@@ -92,17 +92,15 @@ func (x Index) reaches(host string, seen map[string]bool) bool {
 		slices.ContainsFunc(cut.Data, func(data string) bool { return x.reaches(Target(data), seen) })
 }
 
-func (z *Zone) resetHint(key Key) string {
-	if z.Imported && isAddress(key.Type) { // The site may still be at its former host, along with its mail.
-		return fmt.Sprintf("when the site is ready here: iwx-dns point %s %s", z.Name, key.Name)
-	}
-	return fmt.Sprintf("to follow the cluster again: iwx-dns reset %s %s %s", z.Name, key.Name, key.Type)
-}
-
 // reviewRoute compares the MX records of a domain with where the cluster delivers its mail.
-func (z *Zone) reviewRoute(cluster *Defaults, d MailDomain, served []Set, arrives map[string]bool) []Finding {
+func (r *Resolver) reviewRoute(z *Zone, d MailDomain) []Finding {
+	cluster, served := r.cluster, r.view(z).served
+	if cut := r.delegation(z, d.Name); cut != "" && !z.delegates(z.Relative(d.Name)) {
+		detail := fmt.Sprintf("the mail records of %s are not served, because %s is delegated to other name servers", d.Name, cut)
+		return []Finding{{MailRoute, d.Name, detail, r.undelegateHint(cut)}}
+	}
 	mx := findSet(served, Key{z.Relative(d.Name), "MX"}).Data
-	here := lists.Filter(mx, func(data string) bool { return arrives[data] })
+	here := lists.Filter(mx, func(data string) bool { return slices.ContainsFunc(r.Resolve(Target(data)).Addresses, cluster.has) })
 	preferred := lists.Filter(without(mx, here...), func(data string) bool { // An outside backup is no difference.
 		return !slices.ContainsFunc(here, func(own string) bool { return Preference(own) < Preference(data) })
 	})
@@ -110,7 +108,7 @@ func (z *Zone) reviewRoute(cluster *Defaults, d MailDomain, served []Set, arrive
 	f := Finding{Kind: MailRoute, Domain: d.Name, Hint: "name its provider: " + add + " --send-only --mx HOST"}
 	switch foreign := z.ForeignMailHost(cluster, d); {
 	case d.SendOnly && len(here) > 0:
-		f.Detail = "the MX record of " + d.Name + " points to this cluster, which accepts no mail for it"
+		f.Detail = "the MX record of " + d.Name + " points to this cluster, although its mailboxes are elsewhere"
 	case d.SendOnly && len(mx) == 0:
 		f.Detail = d.Name + " has no MX record, so it receives no mail"
 	case d.SendOnly:
@@ -120,12 +118,13 @@ func (z *Zone) reviewRoute(cluster *Defaults, d MailDomain, served []Set, arrive
 		f.Hint = "when the mailboxes are ready: iwx-dns point " + z.Name + " --mail"
 	case len(mx) == 0 && lookupSet(served, Key{z.Relative(d.Name), "CNAME"}) != nil:
 		f.Detail = d.Name + " has mailboxes here, but as a CNAME it gets its mail wherever its target does"
-		f.Hint = z.resetHint(Key{z.Relative(d.Name), "CNAME"})
+		f.Hint = r.resetHint(z, z.Relative(d.Name))
 	case len(mx) == 0:
 		f.Detail, f.Hint = d.Name+" has mailboxes here, but no MX record", add
-	case len(preferred) > 0:
+	case len(preferred) > 0 && !d.Filtered:
 		f.Detail = fmt.Sprintf("the MX record of %s points elsewhere, to %s, but this cluster delivers its own mail for that domain here", d.Name, strings.Join(preferred, ", "))
-		f.Hint = "if its mailboxes are there: iwx-mail domain add --send-only " + d.Name + "\nif they are here, and that is not a filter: " + add + " --local-mx"
+		f.Hint = "if its mailboxes are there: iwx-mail domain add --send-only " + d.Name + "\nif that is a filter in front of them: " + add + " --filter-from RANGE" +
+			"\nif they are here, and that is not a filter: " + add + " --local-mx"
 	default:
 		return nil
 	}
@@ -149,9 +148,10 @@ func (z *Zone) reviewMail(cluster *Defaults, d MailDomain, served []Set) (found 
 			}
 		case kind == dkim && !strings.Contains(Unquote(has[0]), d.DKIM[strings.LastIndexByte(d.DKIM, ' ')+1:]):
 			found = append(found, Finding{Broken, d.Name, name + " has another key than the one that signs the mail", add})
+		case kind == spf && !d.Copied && len(cluster.givenUpTerms(has[0])) > 0: // reviewSenders reports that.
 		case kind == spf && len(cluster.missingTerms(has[0])) > 0:
 			detail := fmt.Sprintf("the SPF record of %s may not allow this cluster: add %s to it", name, strings.Join(cluster.missingTerms(has[0]), " "))
-			replace := fmt.Sprintf("iwx-dns delete %s %s TXT '%s'", z.Name, want.Name, strings.ReplaceAll(has[0], "'", `'\''`))
+			replace := fmt.Sprintf("iwx-dns delete %s %s TXT %s", z.Name, want.Name, quoteText(has[0]))
 			if d.Copied {
 				replace = add + " && " + replace
 			}
@@ -166,6 +166,39 @@ func (z *Zone) reviewMail(cluster *Defaults, d MailDomain, served []Set) (found 
 	}
 	return found
 }
+
+// reviewSenders finds the administrator's SPF records that allow an address that the cluster has given up.
+func (z *Zone) reviewSenders(cluster *Defaults) (found []Finding) {
+	for _, set := range z.Sets {
+		for _, data := range lists.Filter(set.Data, IsSPF) {
+			former := cluster.givenUpTerms(data)
+			if len(former) == 0 {
+				continue
+			}
+			terms := strings.Fields(Unquote(data))
+			present := without(lists.Map(cluster.Managers.Present, SPFTerm), terms...)
+			terms = slices.Insert(terms, slices.Index(terms, former[0]), present...)
+			corrected := Quote(strings.Join(without(terms, former...), " "))
+
+			name := z.Absolute(set.Name)
+			detail := fmt.Sprintf("the SPF record of %s has %s, which the cluster has given up", name, strings.Join(former, " "))
+			hint := fmt.Sprintf("iwx-dns edit %s %s TXT %s", z.Name, quoteName(set.Name), quoteText(corrected))
+			found = append(found, Finding{StaleMail, name, detail, hint})
+		}
+	}
+	return found
+}
+
+// givenUpTerms returns the mechanisms in the data of an SPF record that allow an address that the cluster has given up.
+func (d *Defaults) givenUpTerms(data string) []string {
+	isGivenUp := lists.Set(lists.Map(d.GivenUp, SPFTerm))
+	return lists.Filter(strings.Fields(Unquote(data)), func(term string) bool {
+		return isGivenUp[strings.ToLower(strings.TrimPrefix(term, "+"))]
+	})
+}
+
+// quoteText protects the data of a TXT record from the shell.
+func quoteText(data string) string { return "'" + strings.ReplaceAll(data, "'", `'\''`) + "'" }
 
 // Target returns the host that the data of an MX or NS record name, without the final dot.
 func Target(data string) string {

@@ -16,10 +16,11 @@ type world struct {
 	*testing.T
 	zone    dns.Zone
 	cluster *dns.Defaults
+	refusal error // of the last command
 }
 
 func newWorld(t *testing.T, imported bool) *world {
-	return &world{t, dns.Zone{Name: "example.org", Imported: imported, IsSite: imported}, around()}
+	return &world{T: t, zone: dns.Zone{Name: "example.org", Imported: imported, IsSite: imported}, cluster: around()}
 }
 
 func (w *world) served() []string {
@@ -31,7 +32,12 @@ func (w *world) served() []string {
 }
 
 func (w *world) findings() string {
-	return fmt.Sprint(dns.Index{w.zone.Name: &w.zone}.Review(&w.zone, w.cluster))
+	return fmt.Sprint(w.review())
+}
+
+func (w *world) review() []dns.Finding {
+	zones := []dns.Zone{w.zone}
+	return dns.NewResolver(zones, w.cluster).Review(&zones[0])
 }
 
 // run runs a command. One that is refused changes nothing, as with the tools.
@@ -48,6 +54,23 @@ func (w *world) run(line string) {
 		_, err = zone.Edit(w.cluster, key, "", new(uint32(60)))
 	case "delete":
 		_, err = zone.Delete(w.cluster, key, f[3])
+	case "reset":
+		before, _ := zone.Compose(w.cluster)
+		if _, err = zone.Revert(w.cluster, key); err == nil {
+			err = zone.Check(w.cluster, before)
+		}
+	case "all-ttl":
+		_, err = zone.SetTTL(w.cluster, "", 60)
+	case "reimport":
+		err = zone.Replace(w.cluster, w.export().Sets)
+	case "host":
+		zone.Hosts = lists.Unique(append(slices.Clone(zone.Hosts), f[1]))
+	case "mail-at":
+		if name := zone.Absolute(f[1]); zone.MailDomain(name) == nil {
+			zone.Mail = append(slices.Clone(zone.Mail), dns.MailDomain{Name: name, Selector: "iwx", DKIM: "v=DKIM1; p=AAAA"})
+		}
+	case "web":
+		w.cluster.Web = addrs(strings.Split(f[1], ",")...)
 	case "mail", "send-only":
 		zone.Mail = []dns.MailDomain{{Name: zone.Name, SendOnly: f[0] != "mail", Selector: "iwx", DKIM: "v=DKIM1; p=AAAA"}}
 		zone.FollowMail(w.cluster, zone.Mail[0])
@@ -63,6 +86,46 @@ func (w *world) run(line string) {
 	if err == nil {
 		w.zone = zone
 	}
+	w.refusal = err
+}
+
+// play runs commands that are separated by |, all of which must succeed.
+func (w *world) play(commands string) {
+	w.Helper()
+	for line := range strings.SplitSeq(commands, "|") {
+		w.run(line)
+		if w.refusal != nil {
+			w.Fatalf("%s: %v", line, w.refusal)
+		}
+	}
+}
+
+// zoneFile returns the zone as iwx-dns export prints it.
+func (w *world) zoneFile() string {
+	text, err := dns.Render(&w.zone, w.cluster)
+	if err != nil {
+		w.Fatal(err)
+	}
+	return text(1)
+}
+
+func (w *world) export() *dns.File { return w.parse(w.zoneFile()) }
+
+func (w *world) parse(text string) *dns.File {
+	file, err := dns.Read(dns.Source{Zone: w.zone.Name, Text: []byte(text)})
+	if err != nil {
+		w.Fatal(err)
+	}
+	return file
+}
+
+// resolve returns the addresses of a name in the zone.
+func (w *world) resolve(name string) string {
+	answer := dns.NewResolver([]dns.Zone{w.zone}, w.cluster).Resolve(w.zone.Absolute(name))
+	if answer.Outside {
+		return "outside"
+	}
+	return strings.Join(answer.Addresses, " ")
 }
 
 func independentCommands() []string {
@@ -127,14 +190,17 @@ func TestSequencesKeepTheRules(t *testing.T) {
 
 func TestSPFRecords(t *testing.T) {
 	for commands, want := range map[string]string{
-		`add @ TXT "v=spf10"`:                                `"v=spf1 mx ~all" "v=spf10"`,
-		`add @ TXT "V=SPF1" " -all"`:                         `"V=SPF1" " -all"`,
-		`add @ TXT "v=spf1 -all"|delete @ TXT "v=spf1 -all"`: `"v=spf1 mx ~all"`,
-		`add @ TXT "a"|delete @ TXT "a"|move 192.0.2.1`:      `"v=spf1 mx ip4:192.0.2.1 ~all"`,
-		`add @ TXT "a"|delete @ TXT "v=spf1 mx ~all"|relay`:  `"a"`,
-		`add @ TXT "a"|edit @ TXT "b"`:                       `"b"`,
-		`delete @ TXT|add @ TXT "a"`:                         `"a"`,
-		`delete @ TXT|add @ TXT "a"|mail`:                    `"v=spf1 mx ~all" "a"`,
+		`add @ TXT "v=spf10"`:                                       `"v=spf1 mx ~all" "v=spf10"`,
+		`add @ TXT "V=SPF1" " -all"`:                                `"V=SPF1" " -all"`,
+		`add @ TXT "v=spf1 -all"|delete @ TXT "v=spf1 -all"`:        `"v=spf1 mx ~all"`,
+		`add @ TXT "a"|delete @ TXT "a"|move 192.0.2.1`:             `"v=spf1 mx ip4:192.0.2.1 ~all"`,
+		`add @ TXT "a"|delete @ TXT "v=spf1 mx ~all"|relay`:         `"a"`,
+		`add @ TXT "a"|add @ TXT "v=spf1 a"|add @ TXT "v=spf1 mx"`:  `"a" "v=spf1 mx"`,
+		`add @ TXT "a"|add @ TXT "v=spf1 a"|edit @ TXT "v=spf1 mx"`: `"a" "v=spf1 mx"`,
+		`add @ TXT "a"|edit @ TXT "b"`:                              `"b"`,
+		`delete @ TXT|add @ TXT "a"`:                                `"a"`,
+		`edit @ TXT "a"|add @ TXT "v=spf1"|delete @ TXT "v=spf1"`:   `"v=spf1 mx ~all" "a"`,
+		`delete @ TXT|add @ TXT "a"|mail`:                           `"v=spf1 mx ~all" "a"`,
 	} {
 		w := newWorld(t, false)
 		for line := range strings.SplitSeq("mail|"+commands, "|") {

@@ -111,7 +111,8 @@ func Parts() []Part {
 			Tables: []string{"mail_domain", "mail_address"},
 			Fields: []string{
 				"archive.Account MailDomains Addresses",
-				"archive.MailDomain Name SendOnly",
+				"archive.MailDomain Name",
+				"mail.Route SendOnly Filtered FilterFrom",
 				"mail.Lists Allow Block",
 				"mail.Address Name To Quota Suspended Hourly Created Forward SendAs SpamToInbox Discard",
 			},

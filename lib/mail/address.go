@@ -3,6 +3,8 @@ package mail
 import (
 	"strings"
 
+	"golang.org/x/net/idna"
+
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 )
@@ -53,6 +55,19 @@ func Parse(text string) (string, error) {
 		return bad("it is longer than %d characters before the @, or %d in total", maxLocal, maxAddress)
 	}
 	return local + "@" + domain, nil
+}
+
+// Unicode returns a stored address with its domain as people type it: "ann@bücher.example".
+func Unicode(address string) string {
+	domain := Domain(address)
+	if !strings.Contains(domain, "xn--") {
+		return address
+	}
+	readable, err := idna.Lookup.ToUnicode(domain)
+	if err != nil {
+		return address
+	}
+	return strings.TrimSuffix(address, domain) + readable
 }
 
 // isAtom reports whether a character may be in an address without quotes: RFC 5322 §3.2.3.

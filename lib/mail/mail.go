@@ -77,9 +77,9 @@ func Domain(address string) string { return address[strings.LastIndexByte(addres
 
 // HostedDomain is a domain whose mail the cluster handles.
 type HostedDomain struct {
-	Name     string
-	SendOnly bool   // its mailboxes are elsewhere
-	Key      string // see NewKey
+	Name string
+	Route
+	Key string // see NewKey
 	Lists
 }
 
@@ -98,6 +98,10 @@ type Directory struct {
 	Keys         map[string]string   `json:"-"`                      // that sign mail, by domain, see NewKey; only the manager has them
 	Lists        map[string]Lists    `json:"-"`                      // of the domains that have any; only the manager has them
 	SmartHost    *SmartHost          `json:"smart_host,omitempty"`
+
+	// Routes has the route of each domain whose mail should not come straight here. Only the manager has it. Domains and
+	// SendOnly say what the servers do at present, which differs while a domain IsLeaving.
+	Routes map[string]Route `json:"-"`
 
 	// AlertOnly is set in a cluster that had mail before accounts had an hourly limit. Until the administrator
 	// sets a limit, reaching the default one raises an alert and holds nothing.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/mail"
 	"iwx/lib/site"
 	"iwx/lib/site/certorder"
 	"iwx/lib/site/weblog"
@@ -33,7 +34,7 @@ func TestHoldingsFollowTheirAccount(t *testing.T) {
 	revive := state.SiteChange{Specs: []site.Spec{ann}, Revived: map[string]bool{"a.org": true}}
 
 	step("add", put(ann), "")
-	if err := errors.Join(s.AddMailDomain(ctx, "a.org", "key"), s.SetDNSProviders(ctx, []string{"a.org"}, map[string]certorder.Provider{"a.org": {Name: "ann's"}}),
+	if err := errors.Join(s.AddMailDomain(ctx, "a.org", "key", mail.Route{}), s.SetDNSProviders(ctx, []string{"a.org"}, map[string]certorder.Provider{"a.org": {Name: "ann's"}}),
 		s.SetZoneKey(ctx, state.ZoneKey{Zone: "a.org", Active: true}),
 		s.SaveTraffic(ctx, "", time.Unix(1, 0), &cluster.TrafficRequest{Traffic: []weblog.Traffic{{Domain: "a.org", Day: "2026-12-01", Requests: 1}}}),
 	); err != nil {

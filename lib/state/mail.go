@@ -50,7 +50,7 @@ func (t *tx) mailRevision() (revision string, certificates map[string]string, er
 // other sites that have the domain or one of the usual names of its mail servers add theirs.
 func (t *tx) mailCertificates() (map[string]string, error) {
 	digests, others := map[string]string{}, map[[2]string]string{}
-	err := t.each(`SELECT m.name, m.send_only, site_name.name, digest, iif(site_name.name IN (m.name, 'www.' || m.name), pem, NULL)
+	err := t.each(`SELECT m.name, NOT `+receivesMail+`, site_name.name, digest, iif(site_name.name IN (m.name, 'www.' || m.name), pem, NULL)
 		FROM mail_domain m CROSS JOIN json_each('["", "www.", "imap.", "smtp.", "pop.", "pop3.", "*.", "mail."]') prefix
 		CROSS JOIN site_name ON site_name.name = prefix.value || m.name JOIN site USING (domain)
 		JOIN certificate ON digest = json_extract(spec, '$.certificate')
@@ -105,10 +105,13 @@ func (s *Store) MailAsEntered(ctx context.Context) (*mail.Directory, error) {
 			return nil, err
 		}
 		d.Revision = revision
-		if d.Domains, err = all(t, column[string], `SELECT name FROM mail_domain WHERE NOT send_only ORDER BY name`); err != nil {
+		if d.Domains, err = all(t, column[string], `SELECT name FROM mail_domain WHERE `+receivesMail+` ORDER BY name`); err != nil {
 			return nil, err
 		}
-		if d.SendOnly, err = all(t, column[string], `SELECT name FROM mail_domain WHERE send_only ORDER BY name`); err != nil {
+		if d.SendOnly, err = all(t, column[string], `SELECT name FROM mail_domain WHERE NOT `+receivesMail+` ORDER BY name`); err != nil {
+			return nil, err
+		}
+		if d.Routes, err = t.mailRoutes(); err != nil {
 			return nil, err
 		}
 		if err = t.row(`SELECT EXISTS (SELECT 1 FROM mail_revision WHERE alert_only)`, nil, []any{&d.AlertOnly}); err != nil {
@@ -152,7 +155,7 @@ func (s *Store) MailAsEntered(ctx context.Context) (*mail.Directory, error) {
 
 // MailDomains returns the domains with mailboxes, sorted.
 func (s *Store) MailDomains(ctx context.Context) ([]string, error) {
-	return getAll(ctx, s, column[string], `SELECT name FROM mail_domain WHERE NOT send_only ORDER BY name`)
+	return getAll(ctx, s, column[string], `SELECT name FROM mail_domain WHERE `+receivesMail+` ORDER BY name`)
 }
 
 // CountMail returns the number of mail domains and of accounts.
@@ -181,8 +184,10 @@ const newMailRevision = `INSERT INTO mail_revision (id, revision) VALUES (1, hex
 // HostedMail returns the mail domains and the addresses as they were entered, both sorted by name.
 func (s *Store) HostedMail(ctx context.Context) (domains []mail.HostedDomain, addresses []mail.Address, err error) {
 	err = s.view(ctx, func(t *tx) (err error) {
-		columns := func(d *mail.HostedDomain) []any { return []any{&d.Name, &d.SendOnly, &d.Key, asJSON(&d.Lists)} }
-		if domains, err = all(t, columns, `SELECT name, send_only, dkim, coalesce(nullif(lists, ''), '{}') FROM mail_domain ORDER BY name`); err == nil {
+		columns := func(d *mail.HostedDomain) []any {
+			return append([]any{&d.Name, &d.Key, asJSON(&d.Lists)}, routeFields(&d.Route)...)
+		}
+		if domains, err = all(t, columns, `SELECT name, dkim, coalesce(nullif(lists, ''), '{}'), `+routeColumns+` FROM mail_domain ORDER BY name`); err == nil {
 			addresses, err = t.mailAddresses()
 		}
 		return err
@@ -210,7 +215,7 @@ func (t *tx) saveMail(c *SiteChange) error {
 		return err
 	}
 	for _, d := range domains {
-		if err := t.putMailDomain(d.Name, d.Key, d.SendOnly, false); err != nil {
+		if err := t.putMailDomain(d.Name, d.Key, d.Route, false); err != nil {
 			return err
 		}
 		if err := t.exec(setMailLists, d.Name, jsonText{d.Lists}); err != nil {
@@ -225,29 +230,27 @@ func (t *tx) saveMail(c *SiteChange) error {
 	return t.exec(newMailRevision)
 }
 
-// AddMailDomain adds a domain with mailboxes and its DKIM key, or gives mailboxes to a send-only domain.
-// Repeating it is safe: a domain keeps its key.
-func (s *Store) AddMailDomain(ctx context.Context, domain, key string) error {
-	return s.changeMail(ctx, func(t *tx) error { return t.putMailDomain(domain, key, false, true) })
-}
-
-// AddSendOnlyDomain is AddMailDomain for a domain whose mailboxes are elsewhere. A domain that is already here
-// becomes send-only and keeps its addresses, which can be prepared in this way before its MX record changes.
-func (s *Store) AddSendOnlyDomain(ctx context.Context, domain, key string) error {
-	return s.changeMail(ctx, func(t *tx) error { return t.putMailDomain(domain, key, true, true) })
+// AddMailDomain adds a domain with its DKIM key, or changes its route. Repeating it is safe: a domain keeps its key, and
+// its addresses even if it becomes send-only.
+func (s *Store) AddMailDomain(ctx context.Context, domain, key string, route mail.Route) error {
+	return s.changeMail(ctx, func(t *tx) error { return t.putMailDomain(domain, key, route, true) })
 }
 
 // putMailDomain saves a domain. An existing one with copied DNS records gets generated ones if it moves, or with derive.
-func (t *tx) putMailDomain(domain, key string, sendOnly, derive bool) error {
+func (t *tx) putMailDomain(domain, key string, route mail.Route, derive bool) error {
 	// The mailboxes may be somebody else's from now on, so the logins of a deleted account must not return to them.
 	// Only a marker stays, for UnreturnedDomains.
 	const forfeit = `UPDATE OR REPLACE former_part SET source = 'forfeited', content = '[]' WHERE domain = ? AND source GLOB 'mail_*'`
 	if err := t.exec(forfeit, domain); err != nil {
 		return err
 	}
-	return t.exec(`INSERT INTO mail_domain (name, dkim, send_only, derived) VALUES (?, ?, ?, 1)
+	// A domain that becomes send-only keeps receiving mail until FinishMailMove, if it has any address to receive it.
+	return t.exec(`INSERT INTO mail_domain (name, dkim, send_only, filter, derived) VALUES (?1, ?2, ?3, ?4, 1)
 		ON CONFLICT DO UPDATE SET dkim = iif(dkim = '', excluded.dkim, dkim), send_only = excluded.send_only,
-		derived = derived OR ? OR send_only <> excluded.send_only`, domain, key, sendOnly, derive)
+		filter = excluded.filter, derived = derived OR ?5 OR send_only <> excluded.send_only,
+		move = CASE WHEN NOT excluded.send_only THEN NULL WHEN send_only THEN move
+			WHEN EXISTS (SELECT 1 FROM mail_address a WHERE a.name GLOB '*@' || ?1) THEN 'waiting' ELSE 'done' END`,
+		domain, key, route.SendOnly, filterValue(route), derive)
 }
 
 // DeleteMailDomain deletes a domain with its addresses and grants. Repeating it is safe.

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"iwx/lib/mail"
 	"iwx/lib/site"
 	"iwx/lib/state"
 )
@@ -42,7 +43,7 @@ func TestMailGrantsEnd(t *testing.T) {
 		{"a customer takes a domain without an owner", withSites(aSite("x.org", "bob", 20002)), "[a.org]"},
 	} {
 		s := newManager(t)
-		if err := s.AddMailDomain(t.Context(), "a.org", "key"); err != nil {
+		if err := s.AddMailDomain(t.Context(), "a.org", "key", mail.Route{}); err != nil {
 			t.Fatal(err)
 		}
 		start := withSites(owner, agency, second)
@@ -60,7 +61,7 @@ func TestMailGrantsEnd(t *testing.T) {
 func TestMailSites(t *testing.T) {
 	t.Parallel()
 	s := newManager(t)
-	if err := s.AddMailDomain(t.Context(), "mail.org", "key"); err != nil {
+	if err := s.AddMailDomain(t.Context(), "mail.org", "key", mail.Route{}); err != nil {
 		t.Fatal(err)
 	}
 	revision := ""
@@ -96,7 +97,7 @@ func TestMailSites(t *testing.T) {
 func TestMailGrantEndsWithItsMailDomain(t *testing.T) {
 	t.Parallel()
 	s := newManager(t)
-	if err := s.AddMailDomain(t.Context(), "a.org", "key"); err != nil {
+	if err := s.AddMailDomain(t.Context(), "a.org", "key", mail.Route{}); err != nil {
 		t.Fatal(err)
 	}
 	start := withSites(aSite("b.org", "agency", 20001))

@@ -1,4 +1,4 @@
--- Schema 40, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 42, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -108,6 +108,10 @@ CREATE TABLE certificate (
     digest TEXT PRIMARY KEY,
     pem BLOB NOT NULL
 ) STRICT, WITHOUT ROWID;
+
+CREATE TABLE cluster_address (
+    address TEXT PRIMARY KEY
+) STRICT;
 
 CREATE TABLE contact (
     id INTEGER PRIMARY KEY CHECK (id = 1),
@@ -280,12 +284,14 @@ CREATE TABLE mail_domain (
     dkim TEXT NOT NULL DEFAULT '',
     send_only INTEGER NOT NULL DEFAULT 0,
     lists TEXT NOT NULL DEFAULT '',
-    derived INTEGER DEFAULT 0
+    derived INTEGER DEFAULT 0,
+    filter TEXT,
+    move TEXT
 ) STRICT;
 CREATE TRIGGER mail_domain_added AFTER INSERT ON mail_domain
 BEGIN UPDATE zones_revision SET revision = revision + 1; END;
 CREATE TRIGGER mail_domain_changed AFTER UPDATE ON mail_domain
-WHEN old.dkim <> new.dkim OR old.send_only <> new.send_only OR old.derived IS NOT new.derived
+WHEN old.dkim <> new.dkim OR old.send_only <> new.send_only OR old.derived IS NOT new.derived OR old.filter IS NOT new.filter
 BEGIN UPDATE zones_revision SET revision = revision + 1; END;
 CREATE TRIGGER mail_domain_deleted AFTER DELETE ON mail_domain
 BEGIN UPDATE zones_revision SET revision = revision + 1; END;
@@ -655,6 +661,10 @@ CREATE TRIGGER zone_key_added AFTER INSERT ON zone_key
 BEGIN UPDATE zones_revision SET revision = revision + 1; END;
 CREATE TRIGGER zone_key_changed AFTER UPDATE ON zone_key WHEN old.active <> new.active
 BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+
+CREATE TABLE zone_upgrade (
+    id INTEGER PRIMARY KEY CHECK (id = 1)
+) STRICT;
 
 CREATE TABLE zones_revision (
     id INTEGER PRIMARY KEY CHECK (id = 1),

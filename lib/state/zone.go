@@ -2,6 +2,7 @@ package state
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 
 	"iwx/lib/dns"
@@ -66,15 +67,66 @@ func (s *Store) ServerNames(ctx context.Context) ([]string, error) {
 	return lists.Map(data, dns.Target), err
 }
 
+// ZonesMentioning returns the stored zones whose records have a domain, or a name below it, in their data. It may
+// return others too.
+func (s *Store) ZonesMentioning(ctx context.Context, domain string) ([]string, error) {
+	return getAll(ctx, s, column[string], `SELECT name FROM zone WHERE instr(lower(zone), ?)`, domain+`."`)
+}
+
+// ClusterAddresses returns the addresses that RememberAddresses has been given.
+func (s *Store) ClusterAddresses(ctx context.Context) ([]netip.Addr, error) {
+	texts, err := getAll(ctx, s, column[string], `SELECT address FROM cluster_address ORDER BY address`)
+	if err != nil {
+		return nil, err
+	}
+	addresses := make([]netip.Addr, len(texts))
+	for i, text := range texts {
+		if addresses[i], err = netip.ParseAddr(text); err != nil {
+			return nil, err
+		}
+	}
+	return addresses, nil
+}
+
+// RememberAddresses records that the cluster has some addresses, so that records with them can be found when it has
+// given them up. Repeating it changes nothing.
+func (s *Store) RememberAddresses(ctx context.Context, addresses []netip.Addr) error {
+	return s.set(ctx, rememberAddresses, jsonText{addresses})
+}
+
+const rememberAddresses = `INSERT OR IGNORE INTO cluster_address SELECT value FROM json_each(?)`
+
+// ZonesNeedUpgrade reports whether the zones are still as an earlier version has left them; see dns.Zone.Upgrade.
+func (s *Store) ZonesNeedUpgrade(ctx context.Context) (due bool, err error) {
+	err = s.getRow(ctx, `SELECT EXISTS (SELECT 1 FROM zone_upgrade)`, &due)
+	return due, err
+}
+
+// UpgradeZones saves the converted zones and the cluster's present addresses, unless another process has been faster.
+func (s *Store) UpgradeZones(ctx context.Context, zones []dns.Zone, addresses []netip.Addr) error {
+	return s.update(ctx, func(t *tx) error {
+		wasDue, err := t.changes(`DELETE FROM zone_upgrade`)
+		if err != nil || !wasDue {
+			return err
+		}
+		for i := range zones {
+			if err := t.exec(putZone, zones[i].Name, jsonText{&zones[i]}); err != nil {
+				return err
+			}
+		}
+		return t.exec(rememberAddresses, jsonText{addresses})
+	})
+}
+
 // CustomDomains returns the domains whose records may disagree with the cluster, since not all of them are generated.
 func (s *Store) CustomDomains(ctx context.Context) ([]string, error) {
 	return getAll(ctx, s, column[string], `SELECT name FROM zone UNION SELECT name FROM mail_domain WHERE send_only OR derived IS NOT 1`)
 }
 
-// ZoneMail is a mail domain without its lists. See dns.MailDomain for Copied.
+// ZoneMail is a mail domain without its lists. See dns.MailDomain for Copied and Moved.
 type ZoneMail struct {
 	mail.HostedDomain
-	Copied bool
+	Copied, Moved bool
 }
 
 // ZoneMailWhere returns the mail domains whose names want accepts, sorted.
@@ -84,8 +136,11 @@ func (s *Store) ZoneMailWhere(ctx context.Context, want func(name string) bool) 
 		if names = lists.Filter(names, want); len(names) == 0 {
 			return nil, err
 		}
-		return all(t, func(d *ZoneMail) []any { return []any{&d.Name, &d.SendOnly, &d.Key, &d.Copied} }, `SELECT name, send_only, dkim,
-			derived IS NOT 1 FROM mail_domain WHERE name IN (SELECT value FROM json_each(?)) ORDER BY name`, jsonText{names})
+		fields := func(d *ZoneMail) []any {
+			return append([]any{&d.Name, &d.Key, &d.Copied, &d.Moved}, routeFields(&d.Route)...)
+		}
+		return all(t, fields, `SELECT name, dkim, derived IS NOT 1, move IS NOT NULL, `+routeColumns+`
+			FROM mail_domain WHERE name IN (SELECT value FROM json_each(?)) ORDER BY name`, jsonText{names})
 	})
 }
 

@@ -100,7 +100,7 @@ func TestVerbsThatWaitTakeWaitTimeout(t *testing.T) {
 }
 
 func TestOnlyVerbsThatReadSkipTheJournal(t *testing.T) {
-	const reading = "list show status get log history diff top traffic check preflight probe wait bans queue failures backups"
+	const reading = "list show status get log history diff top traffic check preflight probe wait bans queue failures backups records"
 	others := []string{
 		"iwx-dns export", "iwx-site dns export", "iwx-lb export", // They print no customer's data.
 		"iwx-site apply", "iwx-queue install", "iwx-queue unpack", "iwx-node alert failed", // Only iwx runs them.
@@ -121,7 +121,7 @@ func freeText() map[string]string {
 		"iwx-cluster-setup": "--name --manager --repository --at",
 		"iwx-dns":           "--ttl data adopt:zone",
 		"iwx-lb":            "--check-path --check-status --reason --agent ban:network add:ip",
-		"iwx-mail":          "--quota --hourly --user --fingerprint --spf --mx --until --outside add:domain add:address new host[:port]",
+		"iwx-mail":          "--quota --hourly --user --fingerprint --spf --mx --filter-from --until --outside add:domain add:address new host[:port]",
 		"iwx-node":          "--ssh --address --reason add:name",
 		"iwx-queue":         "--rolling --umask --mode --check --reload --reason --grep",
 		"iwx-standby":       "--until",

@@ -123,6 +123,7 @@ func operations() []operation {
 		{"iwx-site list", forAll, 1, "", []string{"iwx-site", "list", "-H"}},
 		{"iwx-queue list --all", forAll, 1, "", []string{"iwx-queue", "list", "--all"}},
 		{"iwx-queue history --all", forAll, 1, "", []string{"iwx-queue", "history", "--all"}},
+		{"iwx-dns check", forAll, 3, "", []string{"iwx-dns", "check", "-H"}},
 		{"start of iwx-queued", forAll, 1, "", nil},
 		{"iwx-site add, one more", forOne, 7, "", []string{"iwx-site", "add", "one#.example"}},
 		{"iwx-site edit", forOne, 7, "", []string{"iwx-site", "edit", "site0.example", "--alias", "alias#.example"}},

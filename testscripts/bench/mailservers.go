@@ -290,7 +290,7 @@ func (c *mailCluster) startMail(accounts int) error {
 	var list strings.Builder
 	for n := range accounts {
 		if n < mailDomains && err == nil {
-			err = store.AddMailDomain(ctx, mailDomain(n), key)
+			err = store.AddMailDomain(ctx, mailDomain(n), key, mail.Route{})
 		}
 		fmt.Fprintf(&list, "%s:%s\n", mailAccount(n), mailHash)
 	}

@@ -52,7 +52,7 @@ func layers() [][]string {
 		// MariaDB and restic
 		{"lib/database", "lib/snapshot"},
 		// the desired and the observed state
-		{"lib/desired", "lib/nodestatus", "lib/nodestatus/await", "lib/nodestatus/logs"},
+		{"lib/desired", "lib/desired/zonestate", "lib/nodestatus", "lib/nodestatus/await", "lib/nodestatus/logs"},
 		// what sites, mail and DNS add to a server, and applying its profile
 		{"lib/ops/sites/reload", "lib/ops/sites/drift", "lib/ops/sites/certstatus", "lib/ops/sites/sitehost", "lib/ops/mail", "lib/ops/dns", "lib/ops/appliers"},
 		// the balancer's daemon, and its clients
@@ -66,7 +66,7 @@ func layers() [][]string {
 		// keeping sites running
 		{"lib/ops/sites/upkeep", "lib/ops/sites/purge"},
 		// checking mail
-		{"lib/ops/mail/mailnode", "lib/ops/mail/mailcheck"},
+		{"lib/ops/mail/mailnode", "lib/ops/mail/maildns", "lib/ops/mail/mailcheck"},
 		// the archive of an account
 		{"lib/archive", "lib/archive/cpanel", "lib/archive/document", "lib/archive/reconcile"},
 		// changing the sites of a cluster

@@ -68,7 +68,7 @@ func (t *translator) readMail() {
 	}
 	for _, domain := range sorted {
 		if domains[domain] {
-			t.account.MailDomains = append(t.account.MailDomains, archive.MailDomain{Name: domain, SendOnly: t.remote[domain], Key: p.key(domain)})
+			t.account.MailDomains = append(t.account.MailDomains, archive.MailDomain{Name: domain, Route: mail.Route{SendOnly: t.remote[domain]}, Key: p.key(domain)})
 		} else {
 			delete(t.remote, domain)
 		}

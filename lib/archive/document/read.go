@@ -119,11 +119,12 @@ func hasPart(list any, matches func(Table) bool) bool {
 // document has contains only the parts that it names. complete is called for each new site, with the fields that were
 // given. The result shares memory with have, and has not been through Check.
 func (d *Document) Over(have *archive.Account, complete func(s *archive.Site, given Table)) (*archive.Account, error) {
-	want, r := *have, reader{source: d.Source, complete: complete}
+	want, r := *have.ForFile(), reader{source: d.Source, complete: complete}
 	r.table(reflect.ValueOf(&want).Elem(), d.table, "")
 	if want.Version != archive.Version {
 		r.fail("version", "expected %d", archive.Version)
 	}
+	want.FromFile(have.Zones...)
 	return &want, r.wrong.Join()
 }
 

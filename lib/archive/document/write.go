@@ -29,7 +29,7 @@ type Style struct {
 func Format(accounts []*archive.Account, style Style) []byte {
 	tables := []entries{}
 	for _, a := range accounts {
-		table := entriesOf(reflect.ValueOf(a).Elem())
+		table := entriesOf(reflect.ValueOf(a.ForFile()).Elem())
 		if style.NoDefaults {
 			table = table.withoutDefaults(true)
 		}

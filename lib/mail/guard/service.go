@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"iwx/lib/mail"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/sockets"
@@ -50,7 +51,11 @@ func (q *Question) pair() pair {
 	const longest = 254 // RFC 5321 §4.5.3.1
 	addr := q.Client.Unmap()
 	client, _ := addr.Prefix(min(addr.BitLen(), 64)) // a subscriber has a whole IPv6 network
-	return pair{client, strings.ToLower(q.Login[:min(len(q.Login), longest)])}
+	login := strings.ToLower(q.Login[:min(len(q.Login), longest)])
+	if stored, err := mail.Parse(login); err == nil { // Both spellings of an internationalized domain share their tries.
+		login = stored
+	}
+	return pair{client, login}
 }
 
 // Answer is the reply to a Question.

@@ -167,7 +167,7 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 
 // routes returns the lines of the tables that decide whether mail stays here, leaves or is discarded.
 func (p Places) routes() (lines []string) {
-	for _, name := range []string{smartHost, "domains", "transport"} {
+	for _, name := range []string{smartHost, "domains", "transport", loops} {
 		text, _ := atomicfile.ReadText(p.Table(name))
 		lines = slices.AppendSeq(lines, strings.Lines(text))
 	}

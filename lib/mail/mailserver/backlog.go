@@ -13,8 +13,8 @@ import (
 
 	"iwx/lib/mail"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
-	"iwx/lib/sys/wait"
 )
 
 // Backlog is the mail that does not get through.
@@ -22,6 +22,8 @@ type Backlog struct {
 	Held    map[string]Pile // by account, Spam, or "" for the rest
 	Late    Pile            // deferred for more than an hour
 	Refused Pile            // the latest failures at the smart host, if they are its fault
+
+	Rejected map[string]Pile // the latest bounces at each provider that rejects most mail
 
 	HeldVersion, DeferredVersion string // of the queues that were read
 }
@@ -34,6 +36,20 @@ type Pile struct {
 	To     string    // the recipient of the newest
 	Size   int       // counts a message once for each recipient
 	Mixed  bool      // There are different recipients.
+
+	// Varied is set unless all recipients are in one domain whose mail server has never answered.
+	Varied bool
+}
+
+// unanswered matches the reasons for which mail to a mistyped domain waits.
+var unanswered = input.Pattern(`Host or domain name not found|connect to \S+:25: `)
+
+// LateMail summarizes the manager's late mail. A few messages to one domain that never answers count as a typing error.
+func (b Backlog) LateMail() mail.Late {
+	const few = 9
+	late := b.Late.AsLate()
+	late.Widespread = late.Widespread && (b.Late.Varied || late.Messages > few)
+	return late
 }
 
 // Widespread reports whether a pile is more than a mistyped address or two would explain.
@@ -48,6 +64,8 @@ func (p Pile) with(w *Waiting) Pile {
 		p.IDs = append(p.IDs, w.ID)
 	}
 	p.Mixed = p.Mixed || p.Size > 0 && !strings.EqualFold(p.To, w.To)
+	otherDomain := p.Size > 0 && !strings.EqualFold(mail.Domain(p.To), mail.Domain(w.To))
+	p.Varied = p.Varied || otherDomain || !unanswered().MatchString(w.Reason)
 	p.Reason, p.To, p.Size = w.Reason, w.To, p.Size+1
 	return p
 }
@@ -60,19 +78,27 @@ func ReadBacklog(ctx context.Context, root, cache string, now time.Time) (b Back
 	}
 	_ = atomicfile.ReadJSON(cache, &b) // After an error, the queues are read again.
 	ids := heldIDs(root)
-	held, deferred := fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(ids, " ")))), deferredVersion(root, b.Refused.Size+b.Late.Size > 0)
+	held, deferred := fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(ids, " ")))), deferredVersion(root, b.Refused.Size+b.Late.Size+len(b.Rejected) > 0)
 	deferred += fmt.Sprint(now.Truncate(5 * time.Minute).Unix())
 	if held == b.HeldVersion && deferred == b.DeferredVersion {
 		return b, nil
 	}
 	list, err := Queue(ctx, root)
 	if err != nil && len(ids) == 0 { // A broken Postfix is a condition of the server's profile.
-		return Backlog{Late: b.Late, Refused: b.Refused}, nil
+		return Backlog{Late: b.Late, Refused: b.Refused, Rejected: b.Rejected}, nil
 	} else if err != nil {
 		return b, err
 	}
 	p := PlacesAt(root)
-	if b.Late, b.Refused = late(list, b.Late, now), refusals(p.relayed(ctx, list, now)); held != b.HeldVersion {
+	outcomes, relayed := p.outcomes(ctx, list, now)
+	b.Late, b.Refused, b.Rejected = late(list, b.Late, now), Pile{}, nil
+	if relayed {
+		b.Refused = refusals(outcomes)
+	}
+	if b.Refused.Size == 0 { // A failing smart host explains the rest.
+		b.Rejected = rejections(outcomes)
+	}
+	if held != b.HeldVersion {
 		b.Held, err = p.heldPiles(ctx, list)
 	}
 	if b.HeldVersion, b.DeferredVersion = held, deferred; err == nil {
@@ -143,56 +169,6 @@ func ReadHeld(ctx context.Context, root string, before mail.Held) mail.Held {
 
 // AsHeld summarizes a pile of held messages.
 func (p Pile) AsHeld() mail.Held { return mail.Held{Messages: len(p.IDs), Since: p.Since} }
-
-// relayed returns the outcomes of the last day at the cluster's smart host or the administrator's relayhost, oldest first.
-// Each message and recipient has one; a deferral counts only while the message is queued.
-func (p Places) relayed(ctx context.Context, queue []Waiting, now time.Time) (list []Delivery) {
-	values, _ := p.values(ctx, "relayhost", "maillog_file")
-	program, since := "postfix/smtp", now.AddDate(0, 0, -1)
-	if table, err := os.Stat(p.Table(smartHost)); err == nil && table.Size() > 0 {
-		if program = "postfix/smart-host/smtp"; wait.FileAge(table.ModTime()) < 24*time.Hour {
-			since = table.ModTime().Truncate(time.Second)
-		}
-	} else if values["relayhost"] == "" {
-		return nil
-	}
-	waits := map[string]bool{}
-	for _, w := range queue {
-		waits[w.ID] = !w.Held
-	}
-	_ = readLog(ctx, values["maillog_file"], program, since, func(text string) { // Without a log, late mail is still reported.
-		line := logLine().FindStringSubmatch(text)
-		if line == nil || line[2] != program {
-			return
-		}
-		at, id, status := logTime(line[1], now), line[4], logStatus().FindStringSubmatch(text[len(line[0]):])
-		if status != nil && !at.Before(since) && (status[3] != "deferred" || waits[id]) {
-			list = slices.DeleteFunc(list, func(d Delivery) bool { return d.ID == id && d.To == status[1] })
-			list = append(list[max(0, len(list)-recent+1):], Delivery{At: at, ID: id, To: status[1], State: status[3], Reason: status[4]})
-		}
-	})
-	return list
-}
-
-// recent is the number of outcomes by which a smart host is judged.
-const recent = 10
-
-// refusals returns the failures among the outcomes at a smart host if it is failing: it refuses most mail, or the last
-// attempt ended before it could judge the message.
-func refusals(list []Delivery) (pile Pile) {
-	accepted, unreachable := 0, false // since the last failure
-	for _, d := range list {
-		// Postfix appends the step of the session, whatever the other side has said.
-		judged := strings.HasSuffix(d.Reason, "RCPT TO command)") || strings.HasSuffix(d.Reason, "DATA command)")
-		if accepted, unreachable = accepted+1, d.State == "deferred" && !judged; d.State != "sent" {
-			accepted, pile = 0, pile.with(&Waiting{ID: d.ID, Since: d.At, To: d.To, Reason: d.State + ": " + d.Reason})
-		}
-	}
-	if unreachable || pile.Widespread() && 2*pile.Size > len(list) && accepted < 3 {
-		return pile
-	}
-	return Pile{}
-}
 
 // queueDir returns Postfix's queue_directory without running postconf, or "" if the server has no mail.
 func queueDir(root string) string {

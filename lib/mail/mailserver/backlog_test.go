@@ -2,6 +2,7 @@ package mailserver
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -36,14 +37,75 @@ func TestRefusals(t *testing.T) {
 		"": false, "-a": false, "~a": false, "-a -a -a -a": false, "-a +d -b +d +d -c": false, "!a +b": false, "-a -b -c -d +e +e +e": false,
 		"+a +b !c": true, "-a -b -c": true, "~a ~b +d ~c +d": true,
 	} {
-		var list []Delivery
+		var list []handoff
 		for word := range strings.FieldsSeq(history) {
 			d := outcomes[word[0]]
 			d.To = word[1:]
-			list = append(list, d)
+			list = append(list, handoff{Delivery: d})
 		}
 		if got := refusals(list); (got.Size > 0) != want {
 			t.Errorf("%s: got %+v, want failing %t", history, got, want)
+		}
+	}
+}
+
+// TestRejections: each letter is a message to another domain at the same provider, as Postfix logs it.
+func TestRejections(t *testing.T) {
+	results := map[rune]string{
+		'+': "sent (250 2.0.0 Ok)",
+		'-': "bounced (host mx said: 550 5.7.1 on our block list (in reply to MAIL FROM command))",
+		'?': "bounced (host mx said: 550-5.1.1 no such user (in reply to RCPT TO command))",
+		'~': "deferred (host mx said: 450 4.7.1 greylisted (in reply to RCPT TO command))",
+	}
+	for history, want := range map[string]bool{
+		"------------": true, "+-+-+----": true, "-----???": true,
+		"---": false, "????????": false, "~~~~~~~~": false, "+-+-+-+-+-": false, "-------+++": false,
+	} {
+		var list []handoff
+		for i, letter := range history {
+			const format = "Jan  3 10:00:00 mgr postfix/smtp[1]: A%d: to=<x@c%[1]d.example>, relay=c%[1]d.big.example[192.0.2.1]:25, status=%s"
+			if o, found := readHandoff(fmt.Sprintf(format, i, results[letter]), "postfix/smtp", false, time.Now()); found {
+				list = append(list, o)
+			}
+		}
+		got := rejections(list)
+		if strings.Contains(got["big.example"].Reason, "block list") != want || len(got) > 1 {
+			t.Errorf("%s: got %+v, want an alert: %t", history, got, want)
+		}
+	}
+}
+
+// TestRejectionsAtSmartHost: one provider's rejections count although the smart host delivers most other mail.
+func TestRejectionsAtSmartHost(t *testing.T) {
+	const program = "postfix/smart-host/smtp"
+	const format = "Jan  3 10:00:00 mgr " + program + "[1]: A%d: to=<x@%s>, relay=smtp.relay.example[192.0.2.1]:587, status=%s"
+	var list []handoff
+	for i := range 18 {
+		line := fmt.Sprintf(format, i, "other.example", "sent (250 2.0.0 Ok)")
+		if i%3 == 0 {
+			line = fmt.Sprintf(format, i, "big.example", "bounced (host said: 550 5.7.1 blocked (in reply to RCPT TO command))")
+		}
+		o, _ := readHandoff(line, program, true, time.Now())
+		list = append(list, o)
+	}
+	if got := rejections(list); len(got) != 1 || got["big.example"].Size != 6 || refusals(list).Size != 0 {
+		t.Errorf("got %+v, and %+v for the smart host", got, refusals(list))
+	}
+}
+
+// TestMistypedDomain: late mail for one domain that never answers is no alert, unless there is much of it.
+func TestMistypedDomain(t *testing.T) {
+	const silent = "connect to gmial.example[192.0.2.1]:25: Connection timed out"
+	for _, tt := range []struct {
+		domains, reason string
+		want            bool
+	}{{"aaa", silent, false}, {"aab", silent, true}, {"aaaaaaaaaa", silent, true}, {"aaa", "host mx said: 421 4.7.0 try later", true}} {
+		var queue []Waiting
+		for i, domain := range tt.domains {
+			queue = append(queue, Waiting{ID: fmt.Sprint(i), To: fmt.Sprintf("u%d@%c.example", i, domain), Reason: tt.reason})
+		}
+		if got := (Backlog{Late: late(queue, Pile{}, time.Now())}).LateMail(); got.Widespread != tt.want {
+			t.Errorf("%+v: got %+v", tt, got)
 		}
 	}
 }

@@ -314,6 +314,12 @@ var noPassword = "{SHA512}" + strings.Repeat("A", 86) + "=="
 func PasswordFile(d *mail.Directory, s *Spec, v24 bool) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# %s\n", d.Revision)
+	add := func(name, hash, extra string) {
+		fmt.Fprintf(&b, "%s:%s::::::%s\n", name, hash, extra)
+		if strings.Contains(name, "'") { // Dovecot 2.3 and 2.4.1 escape the name that they look up
+			fmt.Fprintf(&b, "%s:%s::::::%s\n", strings.ReplaceAll(name, "'", `\'`), hash, extra)
+		}
+	}
 	for i := range d.Addresses {
 		a := &d.Addresses[i]
 		if a.IsAlias() {
@@ -334,9 +340,12 @@ func PasswordFile(d *mail.Directory, s *Spec, v24 bool) string {
 		case a.Quota != 0:
 			extra = fmt.Sprintf("userdb_quota_rule=*:bytes=%d", a.Quota)
 		}
-		fmt.Fprintf(&b, "%s:%s::::::%s\n", a.Name, hash, extra)
-		if strings.Contains(a.Name, "'") { // Dovecot 2.3 and 2.4.1 escape the name that they look up
-			fmt.Fprintf(&b, "%s:%s::::::%s\n", strings.ReplaceAll(a.Name, "'", `\'`), hash, extra)
+		add(a.Name, hash, extra)
+		if typed := mail.Unicode(a.Name); typed != a.Name { // After the login, all programs see the stored name.
+			if !s.HasMailboxes { // The manager's guard recognizes the node's login only under the same name.
+				extra += " destuser=" + typed
+			}
+			add(typed, hash, strings.TrimSpace("user="+a.Name+" "+extra))
 		}
 	}
 	return b.String()

@@ -19,7 +19,7 @@ local function directory()
   local first = file:read("*l")
   if first ~= version then
     local tables = { option = {}, server = {}, key = {}, site = {}, account = {}, address = {}, domain = {}, list = {}, inbox = {},
-      targets = {}, owner = {}, grant = {}, discards = {}, suspended = {}, since = {}, former = {} }
+      targets = {}, owner = {}, grant = {}, discards = {}, suspended = {}, since = {}, former = {}, filter = {} }
     for line in file:lines() do
       local kind, name, rest = line:match("^(%S+) (%S+) ?(.*)")
       tables[kind][name] = rest
@@ -52,7 +52,7 @@ local function received(task, postfix, n)
   end
   local host, ip = client:match("^%((%S+) %[(%S-)%]")
   return { helo = helo, host = host, ip = ip and ip:gsub("^IPv6:", ""), login = comments:match("%(Authenticated sender: (%S+)%)"),
-    line = line }
+    line = line, position = n }
 end
 
 -- origin returns who has sent a message: a login, a uid, or the ip of a stranger whom a node has served. Anyone can write
@@ -74,7 +74,7 @@ local function origin(task, d)
   if server == "local" or user or tostring(task:get_request_header("TLS-Cert-Issuer") or "") == d.option.issuer then
     return first
   end
-  return { helo = first.helo, host = first.host, ip = first.ip, unproven = true }
+  return { helo = first.helo, host = first.host, ip = first.ip, position = first.position, unproven = true }
 end
 
 -- take counts recipients for a site or an account, and returns false if they exceed its limit. Several processes count,
@@ -416,7 +416,7 @@ local function from_system(task, d, null_allowed)
   end
 end
 
--- from_stranger has the checks judge the client of a node instead of the node.
+-- from_stranger has the checks judge the client of a node or of an outside filter, instead of that server.
 local function from_stranger(task, sender)
   local ip = rspamd_ip.from_string(sender.ip)
   if ip and ip:is_valid() then
@@ -426,6 +426,77 @@ local function from_stranger(task, sender)
     task:set_from_ip(ip)
     task:set_helo(sender.helo)
     task:set_hostname(sender.host == "unknown" and "[" .. sender.ip .. "]" or sender.host)
+  end
+end
+
+-- within reports whether an IP address is in one of the networks of a list, which has spaces between them.
+local function within(ip, networks)
+  for address, bits in networks:gmatch("(%S+)/(%d+)") do
+    local network = rspamd_ip.from_string(address)
+    if network:get_version() == ip:get_version() and tostring(ip:apply_mask(tonumber(bits))) == tostring(network) then
+      return true
+    end
+  end
+  return false
+end
+
+-- is_filter reports whether the domains of all recipients trust an IP address as their outside filter's.
+local function is_filter(task, d, ip)
+  local recipients, checked = task:get_recipients("smtp") or {}, {}
+  for _, recipient in ipairs(recipients) do
+    local _, domain = mailbox(recipient)
+    local networks = d.filter[domain or ""]
+    if not networks or not checked[networks] and not within(ip, networks) then
+      return false
+    end
+    checked[networks] = true
+  end
+  return #recipients > 0
+end
+
+-- No sender on the internet has one of these addresses, so a filter that names one describes a step within itself.
+local internal = "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 127.0.0.1/32 fc00::/7 fe80::/10 ::1/128"
+
+-- client_in parses a Received line of another mail server, and returns nil if it has no client address. The client has
+-- chosen its HELO name, which may look like an address, so the address is taken from the comments without that name:
+--
+--   from HELO (HOST [IP]) by     from HOST ([IP] helo=HELO) by     from [IP] (helo=HELO) by     from HELO (IP) by
+local function client_in(line)
+  local name, comments = line:match("^from%s+(%S+)(.-)%sby%s")
+  if not name then
+    return nil
+  end
+  local helo = comments:match("helo=([^%s)]+)") or comments:match("%([HE][EH]LO%s+([^%s)]+)")
+  comments = comments:gsub("helo=%S+", ""):gsub("%([HE][EH]LO%s+%S+", "")
+  local address = comments:match("%[([^%]]+)%]") or comments:match("%(([%x.:]+)%)") or name:match("^%[(.+)%]$")
+  address = address and address:gsub("^[Ii][Pp][Vv]6:", "")
+  if not address or not rspamd_ip.from_string(address):is_valid() then
+    return nil
+  end
+  local host = comments:match("%(([%w._-]+)%s+%[") or name:match("^[%w._-]+$") or "unknown"
+  return { ip = address, helo = helo or name, host = host }
+end
+
+-- before_filter returns the client that has given a message to the recipients' outside filter, or nil if it has not come
+-- from that filter, or the filter names nobody. Each Received line is believed only if the filter has written it.
+local function before_filter(task, d, sender)
+  local ip = sender.ip and rspamd_ip.from_string(sender.ip) or task:get_from_ip()
+  if not ip or not ip:is_valid() or not is_filter(task, d, ip) then
+    return nil
+  end
+  local lines = task:get_header_full("Received") or {}
+  for n = (sender.position or 0) + 1, #lines do
+    if lines[n].value:lower():find("^from%s") then -- Other lines are about steps within one server.
+      local client = client_in(lines[n].value)
+      if not client then
+        return nil
+      end
+      ip = rspamd_ip.from_string(client.ip)
+      if not within(ip, internal) and not is_filter(task, d, ip) then
+        client.unproven = sender.unproven
+        return client
+      end
+    end
   end
 end
 
@@ -454,8 +525,11 @@ local function identify(task)
     end
   elseif sender.unnamed then
     from_system(task, d, false)
-  elseif sender.ip then
-    from_stranger(task, sender)
+  else
+    sender = before_filter(task, d, sender) or sender
+    if sender.ip then
+      from_stranger(task, sender)
+    end
   end
 end
 

@@ -95,7 +95,9 @@ func nodeCF(p Places, s *Spec, table func(string) string) []string {
 		"sender_dependent_default_transport_maps =", // It would take mail past the manager, unsigned.
 		// The table of domains sends inbound mail to port 25, whatever relayhost says. A node cannot verify an SRS
 		// address, so it accepts one only from the null sender, to whom a refusal causes no backscatter.
-		"smtpd_relay_restrictions = permit_mynetworks, check_recipient_access " + table("domains") + ", reject_unauth_destination, " +
+		// Mail for any other domain is deferred, as on the manager. That domain may be moving: its sender then looks up the
+		// MX record again, or finds that this node has learned of the domain.
+		"smtpd_relay_restrictions = permit_mynetworks, check_recipient_access " + table("domains") + ", defer_unauth_destination, " +
 			"check_recipient_access " + table("unlimited") + ", check_policy_service { unix:" + nodeQuota + ", default_action=DUNNO, try_limit=1, timeout=10s }, " +
 			"check_sender_access inline:{<>=OK}, check_recipient_access regexp:" + p.Table("srs-bounces"),
 		"relay_domains = " + table("domains"),

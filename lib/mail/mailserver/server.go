@@ -234,6 +234,7 @@ func (s *server) sharedSettings() []sharedSetting {
 		{"alias_maps", table("forwards")},
 		{"milter_header_checks", "regexp:" + s.Table("filtered")},
 		{"smtp_header_checks", "regexp:" + s.Table("outgoing")},
+		{"smtp_delivery_status_filter", "regexp:" + s.Table(loops)},
 		{"lmtp_header_checks", "regexp:" + s.Table("delivered")},
 		{"sender_dependent_default_transport_maps", smartHostValue(table(smartHost), "route")},
 	}...)

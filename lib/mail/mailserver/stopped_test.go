@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"iwx/lib/mail"
+	"iwx/lib/sys/testenv"
 )
 
 // TestSuspensionLosesNoMail: what a suspension keeps from being forwarded is stored, and an alias still leads on.
@@ -109,9 +110,7 @@ func TestOwnerOnFormerManager(t *testing.T) {
 
 // TestDeferredOnFormerManager: deferred mail from a node keeps its owner once mynetworks no longer has that node.
 func TestDeferredOnFormerManager(t *testing.T) {
-	if !hasPostfix() {
-		t.Skip("Postfix is not installed")
-	}
+	testenv.Need(t, "postconf")
 	places := PlacesAt(t.TempDir())
 	for path, text := range map[string]string{places.Postfix + "/main.cf": "mynetworks = 127.0.0.1/32\n", places.NodeList: "192.0.2.11/32\n"} {
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {

@@ -22,6 +22,7 @@ func (p Places) Table(name string) string { return filepath.Join(p.Postfix, "iwx
 const (
 	certificates = "certificates" // holds the content of files
 	logins       = "logins"       // sendmail(1) reads it on behalf of any user
+	loops        = "loops"        // see deferLoops
 )
 
 // tables collects the lines of Postfix's tables, by name.
@@ -255,8 +256,19 @@ func hasWildcard(names []string) bool {
 	return slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, "*") })
 }
 
+// deferLoops returns the table that has the manager keep mail for these domains while their MX records lead back to it.
+// Postfix would return that at once, although the records may be about to change.
+func deferLoops(domains []string) string {
+	var table strings.Builder
+	table.WriteString("if /^5\\.4\\.6 /\n")
+	for _, domain := range domains {
+		fmt.Fprintf(&table, "/^5(\\.4\\.6 mail for %s loops back to myself)/ 4$1\n", regexp.QuoteMeta(domain))
+	}
+	return table.String() + "endif\n"
+}
+
 // patterns returns Postfix's regexp and cidr tables by name. postfix is the UID of its user.
-func (s *server) patterns(postfix uint32) map[string]string {
+func (s *server) patterns(d *mail.Directory, postfix uint32) map[string]string {
 	var local strings.Builder
 	for _, network := range s.spec.Local {
 		fmt.Fprintln(&local, network, askTwice)
@@ -279,6 +291,7 @@ func (s *server) patterns(postfix uint32) map[string]string {
 		"srs":           "/^(SRS[01]=.*)@/ ${1}@" + forwardDomain + "\n",
 		"srs-bounces":   "/^SRS[01]=/ DEFER_IF_PERMIT Only the primary MX accepts this address\n",
 		"local-clients": local.String(),
+		loops:           deferLoops(d.SendOnly),
 
 		// Web forms write "From: Doe, Ann <ann@example.org>". Postfix would take Doe for a user, and nobody would sign it.
 		"names": `/^(From|Reply-To):[[:space:]]*([^"<>@()\\?]*,[^"<>@()\\?]*[^"<>@()\\?[:space:]])[[:space:]]*(<[^<>]*>)[[:space:]]*$/ REPLACE $1: "$2" $3` + "\n",

@@ -2,9 +2,11 @@ package mailserver
 
 import (
 	"path/filepath"
+	"strings"
 	"sync"
 	"text/template"
 	"time"
+	"unicode/utf8"
 )
 
 // checkQuota is the restriction that asks Dovecot whether a mailbox has room. Without an answer, mail is accepted and waits in the queue.
@@ -12,7 +14,7 @@ const checkQuota = "check_policy_service { unix:" + managerQuota + ", default_ac
 
 // usersTemplate is the part of dovecot.conf for what users notice: logins, expiry, full mailboxes and learning.
 var usersTemplate = sync.OnceValue(func() *template.Template {
-	return template.Must(template.New("").Parse(`auth_username_chars = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_@'&"
+	return template.Must(template.New("").Parse(`auth_username_chars = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_@'&{{.UTF8}}"
 {{if .New}}# Accounts from other servers keep their hashes, such as MD5-CRYPT.
 auth_allow_weak_schemes = yes
 {{end}}{{if .HasMailboxes}}{{range $folder, $seconds := .Expire}}{{if $seconds}}namespace inbox {
@@ -99,12 +101,30 @@ plugin {
 {{end}}{{end}}{{end}}`))
 })
 
+// utf8Bytes returns characters that together have every byte of UTF-8 beyond ASCII. Dovecot checks a login byte by byte,
+// and its domain may be in any script.
+func utf8Bytes() string {
+	var text strings.Builder
+	for r := rune(0xc0); r <= 0xff; r++ { // These end in each continuation byte.
+		text.WriteRune(r)
+	}
+	for lead := byte(0xc2); lead <= 0xf0; lead++ {
+		r, _ := utf8.DecodeRune([]byte{lead, 0xa5, 0xa5, 0xa5})
+		if r == utf8.RuneError { // That would be a surrogate.
+			r, _ = utf8.DecodeRune([]byte{lead, 0x95, 0xa5})
+		}
+		text.WriteRune(r)
+	}
+	return text.String()
+}
+
 // usersConf returns that part.
 func usersConf(p Places, s *Spec, f Features) string {
 	return render(usersTemplate(), map[string]any{
 		"New": f.New, "Sieve": f.Sieve, "HasMailboxes": s.HasMailboxes,
 		"Expire":      map[string]int64{"Junk": int64(s.Expiry.Junk / time.Second), "Trash": int64(s.Expiry.Trash / time.Second)},
 		"Trash":       map[int]string{2: "Trash", 3: "Deleted Items", 4: "Deleted Messages"}, // the first rule is the quota
+		"UTF8":        utf8Bytes(),
 		"QuotaSocket": filepath.Join(p.Queue, managerQuota),
 		"Programs":    filepath.Dir(p.learnProgram()),
 		"Learn":       p.learnRules(),

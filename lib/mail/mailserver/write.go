@@ -27,7 +27,7 @@ func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
 	if err := errors.Join(s.writeUserScript(postfix.UID), writeIfChanged(s.clusterCertificate(), string(s.identity.Certificate), 0o600)); err != nil {
 		return err
 	}
-	for name, text := range s.patterns(postfix.UID) {
+	for name, text := range s.patterns(d, postfix.UID) {
 		if err := writeIfChanged(s.Table(name), text, 0o644); err != nil {
 			return err
 		}

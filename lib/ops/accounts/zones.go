@@ -9,6 +9,7 @@ import (
 
 	"iwx/lib/archive"
 	"iwx/lib/archive/reconcile"
+	"iwx/lib/desired/zonestate"
 	"iwx/lib/dns"
 	"iwx/lib/local"
 	"iwx/lib/mail"
@@ -62,7 +63,7 @@ func (x *Executor) addZones(a *plan.Account) error {
 		zone.Imported = zone.Imported || !slices.Contains(names, zone.Name)
 		stored, changed[zone.Name] = append(stored, zone), true
 	}
-	list, err := dnsops.ZonesOf(x.ctx, x.Server, lists.Unique(names), stored)
+	list, err := zonestate.Of(x.ctx, x.Server, lists.Unique(names), stored)
 	if err != nil {
 		return err
 	}
@@ -75,15 +76,8 @@ func (x *Executor) addZones(a *plan.Account) error {
 	for _, d := range mailDomains {
 		if zone := index.Of(d.Name); zone == nil {
 			needsRecords(a, d)
-		} else if adaptToMail(a, around.Defaults, zone, dnsops.MailDomain(d)) {
+		} else if adaptToMail(a, around.Defaults, zone, zonestate.MailDomain(d)) {
 			changed[zone.Name] = true
-		}
-	}
-	for _, d := range mailDomains {
-		if zone := index.Of(d.Name); zone != nil && !d.SendOnly && a.Op != reconcile.Restore {
-			for _, f := range lists.Filter(index.Review(zone, around.Defaults), func(f dns.Finding) bool { return f.Domain == d.Name && f.Kind != dns.Pinned }) {
-				ch.Warnings = append(ch.Warnings, f.Detail+"; see iwx-dns check "+zone.Name)
-			}
 		}
 	}
 	for _, zone := range lists.Filter(list, func(z dns.Zone) bool { return changed[z.Name] }) {
@@ -108,11 +102,7 @@ func zoneNamed(zones []dns.Zone, name string) *dns.Zone {
 }
 
 func needsRecords(a *plan.Account, d mail.HostedDomain) {
-	command := "iwx-mail domain add"
-	if d.SendOnly {
-		command += " --send-only"
-	}
-	a.After.Skip("the mail of %s needs records at its DNS provider; to print them: %s %[1]s", d.Name, command)
+	a.After.Skip("the mail of %s needs records at its DNS provider; to print them: iwx-mail domain records %[1]s", d.Name)
 }
 
 // EachMailSet calls use for each record set that this cluster generates for an account's mail domains in its zones.
@@ -128,7 +118,7 @@ func EachMailSet(ctx context.Context, server *local.Server, a *archive.Account, 
 	index := dns.IndexOf(a.Zones)
 	for _, d := range a.MailDomains {
 		if zone := index.Of(d.Name); zone != nil && d.Key != "" {
-			for _, set := range zone.MailRecords(around.Defaults, dnsops.MailDomain(mail.HostedDomain(d))) {
+			for _, set := range zone.MailRecords(around.Defaults, zonestate.MailDomain(mail.HostedDomain(d))) {
 				use(zone, set)
 			}
 		}

@@ -30,6 +30,11 @@ func (r *Recovery) descriptions(from snapshot.Snapshot) (all map[string]*archive
 	if err == nil && text != nil {
 		err = json.Unmarshal(text, &all)
 	}
+	for _, account := range all {
+		if account != nil {
+			account.FromFile()
+		}
+	}
 	return all, all[""] == nil, fault.Wrap(err, "cannot read the accounts in the snapshot from %s", timeText(from.Time))
 }
 

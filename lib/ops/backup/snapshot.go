@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"iwx/lib/archive"
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/database"
 	"iwx/lib/local"
@@ -82,7 +83,7 @@ func Snapshot(ctx context.Context, server *local.Server, optional bool, name str
 	if record.Error != "" {
 		record.FailedAt = run.began
 	}
-	if err = errors.Join(err, server.Store.SetSnapshot(ctx, record)); err != nil {
+	if err = errors.Join(err, saveResult(ctx, server, record, run.began)); err != nil {
 		return err
 	}
 	verified, err := server.Store.Verifications(ctx, record.Repository)
@@ -93,6 +94,23 @@ func Snapshot(ctx context.Context, server *local.Server, optional bool, name str
 		err = fault.New(fault.Unhealthy, "%s", "the snapshot is incomplete: "+cmp.Or(human.JoinAtMost(lacks.List(), 5), "sites or mailboxes are missing"))
 	}
 	return err
+}
+
+// saveResult stores the result of a run for the status. A later run may have finished while this one was pruning, and
+// its result then stays.
+func saveResult(ctx context.Context, server *local.Server, record state.Snapshot, began time.Time) error {
+	latest, err := server.Store.LastSnapshot(ctx, record.Repository)
+	if err != nil {
+		return err
+	}
+	isLater := latest.At.After(began) && !latest.At.After(server.Now()) // The clock may have been set back.
+	if !isLater {
+		return server.Store.SetSnapshot(ctx, record)
+	}
+	if record.Pruned.After(latest.Pruned) {
+		latest.Pruned = record.Pruned
+	}
+	return server.Store.SetSnapshot(ctx, latest)
 }
 
 // dropReceivedLogs removes the relay logs from before a takeover. Without a repository, no dump is left that needs them.
@@ -246,7 +264,11 @@ func (r *snapshotRun) takeInventory() error {
 	if err := atomicfile.MkdirAll(filepath.Join("/", r.Root, snapshot.Inventory), 0o700); err != nil {
 		return err
 	}
-	return atomicfile.WriteJSON(filepath.Join("/", r.Root, snapshot.AccountsFile), catalog.Accounts)
+	written := map[string]*archive.Account{}
+	for user, account := range catalog.Accounts {
+		written[user] = account.ForFile()
+	}
+	return atomicfile.WriteJSON(filepath.Join("/", r.Root, snapshot.AccountsFile), written)
 }
 
 // markUnread records in a new snapshot whose files restic could not read.

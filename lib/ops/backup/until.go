@@ -16,7 +16,8 @@ import (
 // DatabaseUntil restores the database of a site as it was just before a time: it takes the last dump before then, and
 // replays the binary logs.
 func (r *Recovery) DatabaseUntil(of *site.Database, request database.Request, until time.Time) error {
-	if until = until.Truncate(time.Second); until.After(r.Now()) {
+	until = until.Truncate(time.Second)
+	if until.After(r.Now()) {
 		return fault.Hint(fault.New(fault.Usage, "--until: %s is in the future", timeText(until)), "the time here is %s", r.Now().Local().Format(time.DateTime+" MST"))
 	}
 	server, err := database.Open(r.ctx, r.Server)
@@ -45,7 +46,8 @@ func (r *Recovery) DatabaseUntil(of *site.Database, request database.Request, un
 		done := r.AnnounceIfSlow("replay the binary logs of database " + of.Name)
 		replay := database.Replay{Dump: dump, Position: position, Until: until, Logs: logs, Dir: stage.Dir, Scratch: "/var/tmp"}
 		replayed, err := server.Replay(r.ctx, of, replay)
-		if done(); err != nil {
+		done()
+		if err != nil {
 			return fault.Errorf("database %s is unchanged: %w", of.Name, err)
 		}
 		r.Notef("replayed %s between the dump of %s and %s", human.Count(replayed.Transactions, "transaction", "transactions"), timeText(position.At), until.Local().Format(time.DateTime+" MST"))
@@ -125,7 +127,8 @@ func (r *Recovery) withDumpBefore(of *site.Database, finder *logFinder, use useD
 		if text, err = r.repository.ReadFile(r.ctx, from, database.PositionsFile); err != nil {
 			return err
 		}
-		if p = database.ParsePositions(text)[of.Name]; p.Log == "" || p.At.After(until) || p.At.Equal(tried) {
+		p = database.ParsePositions(text)[of.Name]
+		if p.Log == "" || p.At.After(until) || p.At.Equal(tried) {
 			continue
 		}
 		logs, err := finder.route(p)

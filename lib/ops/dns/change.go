@@ -10,6 +10,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/prereq"
+	"iwx/lib/desired/zonestate"
 	"iwx/lib/dns"
 	"iwx/lib/dns/bind"
 	"iwx/lib/local"
@@ -154,7 +155,7 @@ func Commit(c context.Context, z *Zones, name string, onlyZone *bind.Zone, write
 			return nil
 		}
 		// The list has only the zones around this one, and ServeZones would render the rest.
-		unchanged, _ = allZones(c, z.Server) // ServeZones fails likewise
+		unchanged, _ = zonestate.All(c, z.Server) // ServeZones fails likewise
 	}
 	others := slices.DeleteFunc(slices.Clone(unchanged), func(o dns.Zone) bool { return o.Name == name })
 	refused, err := ServeZones(c, z.Server, z.Now, others...)

@@ -30,9 +30,10 @@ func ZoneConditions(ctx context.Context, server *local.Server) ([]condition.Cond
 	return slices.Concat(list, FindingConditions(found), Secondaries(ctx, server)), nil
 }
 
-// FindingConditions returns a condition for each kind of finding. What may be intended is only a note.
+// FindingConditions returns a condition for each kind of finding. What may be intended is only a note, and a CNAME or a
+// delegation that leads elsewhere is not even that.
 func FindingConditions(found []dns.Finding) (list []condition.Condition) {
-	for _, kind := range []string{dns.Broken, dns.MailRoute, dns.StaleMail, dns.Pinned} {
+	for _, kind := range []string{dns.Broken, dns.MailRoute, dns.StaleMail, dns.Nowhere, dns.FormerAddress, dns.PartlyHere, dns.Pinned} {
 		same := lists.Filter(found, func(f dns.Finding) bool { return f.Kind == kind })
 		if len(same) == 0 {
 			continue

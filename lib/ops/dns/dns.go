@@ -9,10 +9,10 @@ import (
 	"strings"
 
 	"iwx/lib/desired"
+	"iwx/lib/desired/zonestate"
 	"iwx/lib/dns"
 	"iwx/lib/dns/bind"
 	"iwx/lib/local"
-	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
@@ -32,7 +32,7 @@ func Read(ctx context.Context, server *local.Server) (*Zones, error) {
 	if err != nil {
 		return nil, err
 	}
-	z.List, err = allZones(ctx, server)
+	z.List, err = zonestate.All(ctx, server)
 	return z, err
 }
 
@@ -43,11 +43,11 @@ func ReadAround(ctx context.Context, server *local.Server, domains ...string) (*
 	if err != nil {
 		return nil, err
 	}
-	names, edited, err := related(ctx, server.Store, domains)
+	names, edited, err := zonestate.Related(ctx, server.Store, domains)
 	if err != nil {
 		return nil, err
 	}
-	z.List, err = ZonesOf(ctx, server, names, edited)
+	z.List, err = zonestate.Of(ctx, server, names, edited)
 	return z, err
 }
 
@@ -61,35 +61,23 @@ func withoutList(ctx context.Context, server *local.Server) (z *Zones, err error
 	return z, err
 }
 
-// related returns the names of sites and the edited zones from which the zones of some names are made: all that
-// end with the same two labels, or with the same last label if that is a zone itself. No site has only one label.
-func related(ctx context.Context, store *state.Store, names []string) (sites []string, edited []dns.Zone, err error) {
-	tops := map[string]bool{} // false for a last label that is no zone
-	for _, name := range names {
-		labels := strings.Split(name, ".")
-		last := labels[len(labels)-1]
-		if _, asked := tops[last]; !asked {
-			zone, err := store.Zone(ctx, last)
-			if err != nil {
-				return nil, nil, err
-			}
-			tops[last] = zone != nil
-		}
-		tops[strings.Join(labels[max(0, len(labels)-2):], ".")] = true
-	}
-	within := func(name string) bool {
-		return host.Closest(name, func(domain string) bool { return tops[domain] }) != ""
-	}
-	if sites, err = store.SiteNames(ctx); err != nil {
-		return nil, nil, err
-	}
-	edited, err = store.ZonesWhere(ctx, within)
-	return slices.DeleteFunc(sites, func(name string) bool { return !within(name) }), edited, err
-}
-
 // Find returns the zone of a domain; nil if there is none.
 func (z *Zones) Find(domain string) *dns.Zone {
 	return lists.Find(z.List, func(o dns.Zone) bool { return o.Name == domain })
+}
+
+// Planned returns an empty imported zone that does not exist yet, with the sites, mail domains and zones that will lie
+// in it.
+func (z *Zones) Planned(ctx context.Context, domain string) (*dns.Zone, error) {
+	names, edited, err := zonestate.Related(ctx, z.Store, []string{domain})
+	if err != nil {
+		return nil, err
+	}
+	list, err := zonestate.Of(ctx, z.Server, names, append(edited, dns.Zone{Name: domain, Imported: true}))
+	if err != nil {
+		return nil, err
+	}
+	return dns.IndexOf(list).Of(domain), nil
 }
 
 // Named returns the zone that a command-line argument names. If there is none, the error's hint says how to
@@ -113,9 +101,7 @@ func (z *Zones) Named(ctx context.Context, name string) (*dns.Zone, error) {
 }
 
 // Serves reports whether BIND serves the zones here.
-func Serves(server *local.Server) bool {
-	return server.Config.DNS.Provider != "none" && host.HasBIND(server.Root)
-}
+func Serves(server *local.Server) bool { return zonestate.Serves(server) }
 
 // BIND returns the BIND that serves the zones here; nil if none does.
 func (z *Zones) BIND() *bind.Server {
@@ -149,29 +135,28 @@ func (z *Zones) CheckOurs(ctx context.Context, zone string) error {
 }
 
 // CheckNames fails if a change of sites would give a zone that cannot be served, and reports whether BIND
-// gets new zones. It warns of new names that point elsewhere. names are the domains and aliases of the changed sites after the change, and former those
-// before it.
-func CheckNames(ctx context.Context, server *local.Server, names, former []string) (newZones bool, warnings []string, err error) {
+// gets new zones. names are the domains and aliases of the changed sites after the change, and former those before it.
+func CheckNames(ctx context.Context, server *local.Server, names, former []string) (newZones bool, err error) {
 	if server.Config.DNS.Provider == "none" {
-		return false, nil, nil
-	}
-	present, edited, err := related(ctx, server.Store, names)
-	if err != nil {
-		return false, nil, err
+		return false, nil
 	}
 	z, err := withoutList(ctx, server)
 	if err != nil {
-		return false, nil, err
+		return false, err
 	}
-	if z.List, err = ZonesOf(ctx, server, present, edited); err != nil {
-		return false, nil, err
+	present, edited, err := zonestate.Related(ctx, server.Store, names)
+	if err != nil {
+		return false, err
+	}
+	if z.List, err = zonestate.Of(ctx, server, present, edited); err != nil {
+		return false, err
 	}
 	// Compute the zones after the change, and check that those with the new names can be rendered.
 	changed := lists.Set(former)
 	others := slices.DeleteFunc(present, func(name string) bool { return changed[name] })
-	list, err := ZonesOf(ctx, server, slices.Concat(names, others), edited)
+	list, err := zonestate.Of(ctx, server, slices.Concat(names, others), edited)
 	if err != nil {
-		return false, nil, err
+		return false, err
 	}
 	affected := map[string]bool{} // the names, and all above them
 	for _, name := range names {
@@ -180,33 +165,31 @@ func CheckNames(ctx context.Context, server *local.Server, names, former []strin
 		}
 	}
 	list = slices.DeleteFunc(list, func(o dns.Zone) bool { return !affected[o.Name] })
-	added := lists.Set(lists.Filter(names, func(name string) bool { return !changed[name] }))
 	for i := range list {
 		if _, err := dns.Render(&list[i], z.Defaults); err != nil {
-			return false, nil, err
+			return false, err
 		}
-		warnings = append(warnings, z.elsewhere(&list[i], added)...)
 	}
 
 	// Check the new zones with BIND.
 	b := z.BIND()
 	if b == nil && z.Cluster.Config.DNS.Provider == "bind" {
-		return false, nil, bind.Missing()
+		return false, bind.Missing()
 	}
 	list = slices.DeleteFunc(list, func(o dns.Zone) bool { return z.Find(o.Name) != nil })
 	if b == nil || len(list) == 0 {
-		return false, warnings, nil
+		return false, nil
 	}
 	var wrong fault.List
 	for i := range list {
 		wrong.Add(z.CheckOurs(ctx, list[i].Name))
 	}
 	if err := wrong.Join(); err != nil {
-		return false, nil, err
+		return false, err
 	}
 	text, err := dns.Render(&list[0], z.Defaults) // the others are of the same template
 	if err != nil {
-		return false, nil, err
+		return false, err
 	}
-	return true, warnings, b.CheckZone(ctx, list[0].Name, text(1))
+	return true, b.CheckZone(ctx, list[0].Name, text(1))
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/desired/zonestate"
 	"iwx/lib/dns"
 	"iwx/lib/local"
 	"iwx/lib/mail"
@@ -28,6 +29,7 @@ type MailChange struct {
 	domain string
 	route  MailRoute
 	before []dns.Set
+	watch  *zonestate.Watch
 }
 
 // BeginMail reads the zone of a mail domain that is about to change. It fails if the zone cannot have that route.
@@ -43,6 +45,10 @@ func BeginMail(ctx context.Context, server *local.Server, domain string, route M
 	if m.Zone == nil {
 		return m, nil
 	}
+	if err := AddSenders(ctx, server, z.Cluster, z.Defaults); err != nil { // This may be the first domain.
+		return nil, err
+	}
+	m.watch = z.Watch(ctx, m.Zone.Name)
 	if m.before, err = m.Zone.Compose(z.Defaults); err == nil && route.MX != nil {
 		trial := *m.Zone
 		route.apply(&trial, z.Defaults, domain)
@@ -91,7 +97,8 @@ func (m *MailChange) Finish(ctx context.Context) error {
 		return err
 	}
 	z.Report(zone, m.before)
-	return Warn(ctx, m.Server, m.domain)
+	m.watch.Report(ctx, func(f dns.Finding) bool { return f.Domain == m.domain && !f.IsAboutAddress() })
+	return nil
 }
 
 // PointMail is PointSites for the MX records and mail hosts of the mail domains in a zone.

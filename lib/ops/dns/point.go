@@ -2,34 +2,14 @@ package dns
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
 	"iwx/lib/dns"
 	"iwx/lib/dns/lookup"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
-
-// elsewhere returns a warning if some of the names belong to sites in a zone, and do not lead to the cluster.
-func (z *Zones) elsewhere(zone *dns.Zone, names map[string]bool) (warnings []string) {
-	if len(zone.Sets) == 0 {
-		return nil
-	}
-	sets, _ := zone.Compose(z.Defaults) // The caller has rendered the zone.
-	var records []string
-	for _, name := range zone.SiteNames() {
-		if names[zone.Absolute(name)] {
-			records = append(records, zone.Elsewhere(z.Defaults, sets, name)...)
-		}
-	}
-	if records == nil {
-		return nil
-	}
-	return []string{fmt.Sprintf("these records still point elsewhere: %s; when the site is ready: iwx-dns point %s", human.JoinAtMost(records, 5), zone.Name)}
-}
 
 // PointSites changes a zone so that names of sites lead to the cluster: those given, which are relative to the zone, or
 // else all. It returns the records that it has removed, and does not save the zone.

@@ -2,39 +2,28 @@ package dns
 
 import (
 	"context"
-	"slices"
 
+	"iwx/lib/desired/zonestate"
 	"iwx/lib/dns"
 	"iwx/lib/local"
 	"iwx/lib/sys/lists"
 )
 
 // Review returns the findings for the zones of some domains, or with none for all zones.
-func Review(ctx context.Context, server *local.Server, domains ...string) (found []dns.Finding, err error) {
+func Review(ctx context.Context, server *local.Server, domains ...string) ([]dns.Finding, error) {
 	if !Serves(server) {
 		return nil, nil
 	}
-	if len(domains) == 0 {
-		if domains, err = server.Store.CustomDomains(ctx); len(domains) == 0 {
-			return nil, err
-		}
-	}
-	servers, err := server.Store.ServerNames(ctx)
+	z, err := withoutList(ctx, server)
 	if err != nil {
 		return nil, err
 	}
-	z, err := ReadAround(ctx, server, append(servers, domains...)...)
-	if err != nil {
-		return nil, err
-	}
-	index := dns.IndexOf(z.List)
-	done := map[*dns.Zone]bool{nil: true}
-	for _, domain := range domains {
-		if zone := index.Of(domain); !done[zone] {
-			found, done[zone] = append(found, index.Review(zone, z.Defaults)...), true
-		}
-	}
-	return found, nil
+	return zonestate.Review(ctx, server, z.Cluster, z.Defaults, domains...)
+}
+
+// Watch notes the answers that depend on a zone, before it is changed.
+func (z *Zones) Watch(ctx context.Context, zone string) *zonestate.Watch {
+	return zonestate.WatchWith(ctx, z.Server, z.Cluster, z.Defaults, zone)
 }
 
 // Report prints how the records of a zone differ from those before, except for the lines in told, and returns the lines
@@ -53,16 +42,4 @@ func (z *Zones) Report(zone *dns.Zone, before []dns.Set, told ...string) (remove
 		z.Notef("added %s", line)
 	}
 	return removed
-}
-
-// Warn prints the findings that concern the mail or the name servers of some domains.
-func Warn(ctx context.Context, server *local.Server, domains ...string) error {
-	found, err := Review(ctx, server, domains...)
-	for _, f := range found {
-		if slices.Contains(domains, f.Domain) && f.Kind != dns.Pinned {
-			server.Warnf("%s", f.Detail)
-			server.Hint(f.Hint)
-		}
-	}
-	return err
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"iwx/lib/desired"
+	"iwx/lib/desired/zonestate"
 	"iwx/lib/dns"
 	"iwx/lib/dns/bind"
 	"iwx/lib/local"
@@ -86,11 +87,11 @@ func renderPrimary(ctx context.Context, s *local.Server, c *desired.Cluster, unc
 	if err != nil {
 		return nil, err
 	}
-	zones, err := allZones(ctx, s)
+	defaults, err := ZoneDefaults(ctx, s, c)
 	if err != nil {
 		return nil, err
 	}
-	defaults, err := ZoneDefaults(ctx, s, c)
+	zones, err := zonestate.All(ctx, s)
 	if err != nil {
 		return nil, err
 	}

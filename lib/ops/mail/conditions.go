@@ -11,6 +11,7 @@ import (
 
 	"iwx/lib/condition"
 	"iwx/lib/local"
+	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/nodestatus"
 	"iwx/lib/state"
@@ -30,11 +31,40 @@ func Conditions(ctx context.Context, server *local.Server) ([]condition.Conditio
 		list = append(list, condition.Condition{Kind: condition.KindMailGrant, Item: "main.cf", State: "stale", Advice: true,
 			Detail: "ignored: " + human.JoinAtMost(grants, 20) + "; see Grants in iwx-mail-server(7)"})
 	}
+	list = append(list, leavingDomains(ctx, server)...)
 	backlog, err := mailserver.ReadBacklog(ctx, server.Root, filepath.Join(server.Run, "mail-backlog"), server.Now())
 	if err != nil {
 		return append(list, condition.Condition{Kind: condition.KindHeldMail, State: "unknown", Severity: condition.Unknown, Detail: fault.Message(err)}), nil
 	}
-	return slices.Concat(list, heldMail(backlog.Held, server.Now()), smartHost(backlog.Refused), nodestatus.LateMail(backlog.Late.AsLate())), nil
+	return slices.Concat(list, heldMail(backlog.Held, server.Now()), smartHost(backlog.Refused), rejectedMail(backlog.Rejected),
+		nodestatus.LateMail(backlog.LateMail())), nil
+}
+
+// leavingDomains returns a note on the domains whose move is waiting for their MX records.
+func leavingDomains(ctx context.Context, server *local.Server) []condition.Condition {
+	domains, err := server.Store.LeavingMailDomains(ctx)
+	if err != nil {
+		return []condition.Condition{{Kind: condition.KindMailMove, State: "unknown", Severity: condition.Unknown, Detail: fault.Message(err)}}
+	}
+	if len(domains) == 0 {
+		return nil
+	}
+	return []condition.Condition{{Kind: condition.KindMailMove, State: "waiting", Advice: true,
+		Detail: "delivered here until the public MX record changes: " + human.JoinAtMost(domains, 20) + "; see iwx-mail check"}}
+}
+
+// rejectedMail returns a warning for each provider that rejects most mail.
+func rejectedMail(rejected map[string]mailserver.Pile) (list []condition.Condition) {
+	for _, provider := range slices.Sorted(maps.Keys(rejected)) {
+		pile := rejected[provider]
+		list = append(list, condition.Condition{
+			Kind: condition.KindRejectedMail, Item: provider, State: "failing", Severity: condition.Warning, Since: pile.Since,
+			Detail: fmt.Sprintf("it rejects most mail; the last, to %.200s, was %.500s", pile.To, pile.Reason),
+			Hint: "see which mail is affected: iwx-mail log " + mail.Domain(pile.To) +
+				"\ntest the sender's records: iwx-mail check DOMAIN\nto send by another route: iwx-mail smart-host set HOST",
+		})
+	}
+	return list
 }
 
 // heldMail returns a warning for each account that has mail on hold, since its owner takes that for sent. Spam and other

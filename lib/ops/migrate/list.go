@@ -57,7 +57,8 @@ func (r *run) list() {
 		add("create", "zone", z.Name, count(records, "record", "records"))
 	}
 	for _, d := range r.MailDomains {
-		add("keep", "mail domain", d.Name, when(d.SendOnly, "send only"))
+		add("keep", "mail domain", d.Name, when(d.SendOnly, "send only"), when(d.Filtered, "behind a filter"),
+			when(len(d.FilterFrom) > 0, "trusts "+strings.Join(d.FilterFrom, " ")))
 	}
 	for _, a := range r.Addresses {
 		targets := when(a.Targets() != nil, fmt.Sprint("to ", strings.Join(a.Targets(), " ")))

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
+	"iwx/lib/desired/zonestate"
 	"iwx/lib/dns"
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
@@ -36,6 +38,7 @@ type Change struct {
 	NewDatabases []*site.Database // Commit finds them
 	databases    databaseChange
 	zoneNotes    []string
+	changedNames []string        // those that sites gain or give up
 	mayExpose    map[string]bool // by domain; see MayExpose
 }
 
@@ -82,6 +85,7 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	if len(drops) > 0 {
 		ch.Rest = &site.Intent{At: intent.At, By: intent.By, Drops: drops}
 	}
+	watch := zonestate.WatchNames(ctx, e.Server, append(zoneDomains(&ch.SiteChange), ch.changedNames...)...)
 	if err = e.applyHere(ctx, ch, intent); err == nil {
 		op, err = e.Save(ctx, &ch.SiteChange)
 	}
@@ -95,6 +99,7 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	for _, note := range ch.zoneNotes {
 		e.Notef("%s", note)
 	}
+	watch.Report(ctx, nil)
 	e.warnIfStopped(ctx)
 	e.WarnAll(slices.Concat(ch.Warnings, warnings, sessionWarnings, e.exposureWarnings(ch, before)))
 	return op, errors.Join(e.dropRemoved(ctx, drops), e.applier.pruneCertificates(ctx))
@@ -132,7 +137,7 @@ func (e *Editor) check(ctx context.Context, ch *Change, before map[string]*state
 	if err := e.checkExposure(ch, before); err != nil {
 		return nil, err
 	}
-	newZones, elsewhere, err := e.checkZones(ctx, ch, before)
+	newZones, err := e.checkZones(ctx, ch, before)
 	if err != nil {
 		return nil, err
 	}
@@ -147,7 +152,7 @@ func (e *Editor) check(ctx context.Context, ch *Change, before map[string]*state
 		needed = lists.Map(needed, func(s site.Spec) site.Spec { s.Cache, s.Shield = 0, false; return s })
 	}
 	warnings, err = needs.Check(ctx, e.Server, e.Web, needed, newZones)
-	return slices.Concat(elsewhere, cacheWarnings(ch.Specs, before), warnings), err
+	return slices.Concat(cacheWarnings(ch.Specs, before), warnings), err
 }
 
 // cacheWarnings says what a page cache cannot do, if the change turns one on, and names new rules that look like a mistake.
@@ -174,7 +179,7 @@ func cacheWarnings(specs []site.Spec, before map[string]*state.SiteRow) (warning
 
 // checkZones fails if the names of the sites would give a DNS zone that cannot be served, or end a signed one
 // too early. It reports whether BIND gets new zones. before has the sites before the change, by domain.
-func (e *Editor) checkZones(ctx context.Context, ch *Change, before map[string]*state.SiteRow) (newZones bool, warnings []string, err error) {
+func (e *Editor) checkZones(ctx context.Context, ch *Change, before map[string]*state.SiteRow) (newZones bool, err error) {
 	specs := ch.Specs
 	var names, former []string
 	for i := range specs {
@@ -188,20 +193,38 @@ func (e *Editor) checkZones(ctx context.Context, ch *Change, before map[string]*
 	staying := lists.Set(names)
 	leaving := lists.Filter(former, func(name string) bool { return !staying[name] })
 	if ch.zoneNotes, err = dnsops.Release(ctx, e.Server, leaving, &ch.SiteChange); err != nil {
-		return false, nil, err
+		return false, err
 	}
 	adopted, err := e.Store.AdoptedZones(ctx)
 	if err != nil {
-		return false, nil, err
+		return false, err
 	}
 	known := lists.Set(former)
 	added := lists.Filter(names, func(name string) bool {
 		return !known[name] && !slices.ContainsFunc(adopted, func(zone string) bool { return dns.Within(name, zone) })
 	})
+	ch.changedNames = slices.Concat(added, leaving)
 	if added != nil && dnsops.Serves(e.Server) {
 		ch.zoneNotes = append(ch.zoneNotes, "added "+human.JoinAtMost(added, 5)+" to the cluster's DNS")
 	}
 	return dnsops.CheckNames(ctx, e.Server, names, former)
+}
+
+// zoneDomains returns the zones and the mail domains that a change writes or deletes.
+func zoneDomains(ch *state.SiteChange) []string {
+	domains := slices.Concat(ch.DeletedZones, ch.KeptZones)
+	for _, zone := range ch.Zones {
+		domains = append(domains, zone.Name)
+	}
+	for _, domain := range ch.MailDomains {
+		domains = append(domains, domain.Name)
+	}
+	for _, name := range ch.DeletedMail {
+		if !strings.Contains(name, "@") {
+			domains = append(domains, name)
+		}
+	}
+	return domains
 }
 
 // storedSites returns the stored version of each site in specs, by domain. New and deleted sites are left out.

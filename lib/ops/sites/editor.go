@@ -23,6 +23,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
+	"iwx/lib/desired/zonestate"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/reload"
 	"iwx/lib/ops/sites/render"
@@ -308,11 +309,17 @@ func (e *Editor) Delete(ctx context.Context, rows []state.SiteRow, ch state.Site
 			return last, err
 		}
 	}
+	domains := zoneDomains(&ch)
+	for i := range ch.Specs {
+		domains = append(domains, ch.Specs[i].Names()...)
+	}
+	watch := zonestate.WatchNames(ctx, e.Server, domains...)
 	op, err := e.Save(ctx, &ch)
 	if err != nil {
 		return last, err
 	}
 	e.Poke()
+	watch.Report(ctx, nil)
 	return max(last, op.Seq), nil
 }
 

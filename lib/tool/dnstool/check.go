@@ -42,8 +42,8 @@ func (v *checkVerb) Run(c *cli.Context, server *local.Server) error {
 	err = cli.Table[dns.Finding]{Singular: "finding", Plural: "findings", Empty: "the zones agree with the cluster", Columns: []cli.Column[dns.Finding]{
 		{Name: "name", Value: func(f dns.Finding) any { return f.Domain }},
 		{Name: "kind", Value: func(f dns.Finding) any { return f.Kind }},
-		{Name: "detail", Value: func(f dns.Finding) any { return f.Detail }},
-		{Name: "hint", Value: func(f dns.Finding) any { return strings.ReplaceAll(f.Hint, "\n", "; ") }},
+		{Name: "detail", Value: func(f dns.Finding) any { return f.Detail }, Wrap: true},
+		{Name: "hint", Value: func(f dns.Finding) any { return strings.ReplaceAll(f.Hint, "\n", "; ") }, Wrap: true},
 	}}.Write(c, v.Output, found)
 	if err == nil && slices.ContainsFunc(found, func(f dns.Finding) bool { return f.Kind == dns.Broken }) {
 		return fault.New(fault.Unhealthy, "some records or name servers do not work")

@@ -1,6 +1,8 @@
 package dnstool
 
 import (
+	"slices"
+
 	"iwx/lib/cli"
 	"iwx/lib/dns"
 	"iwx/lib/local"
@@ -38,6 +40,7 @@ func (v *pointVerb) Run(c *cli.Context, server *local.Server) error {
 	} else {
 		removed, err = z.PointSites(zone, v.Names)
 	}
+	watch := z.Watch(c, zone.Name)
 	done := "replaced"
 	switch {
 	case err != nil || removed == nil || v.DryRun:
@@ -56,11 +59,27 @@ func (v *pointVerb) Run(c *cli.Context, server *local.Server) error {
 	if names := dnsops.StillAt(zone, removed); names != nil {
 		c.Notef("note: these names still point to the former host: %s", human.JoinAtMost(names, 10))
 	}
-	if removed == nil {
-		c.Notef("zone %s already points here; nothing changed", zone.Name)
+	if v.DryRun && removed != nil {
+		return nil
 	}
-	if v.Mail && !v.DryRun {
-		return dnsops.Warn(c, server, zone.Name)
+	remaining := watch.Report(c, func(f dns.Finding) bool { return v.concerns(zone, f) })
+	switch {
+	case removed == nil && remaining == 0:
+		c.Notef("zone %s already points here; nothing changed", zone.Name)
+	case removed == nil:
+		c.Notef("zone %s has no records to replace; nothing changed", zone.Name)
 	}
 	return nil
+}
+
+// concerns reports whether a finding is about something that the command was to point here.
+func (v *pointVerb) concerns(zone *dns.Zone, f dns.Finding) bool {
+	if v.Mail {
+		return !f.IsAboutAddress() && zone.MailDomain(f.Domain) != nil
+	}
+	names := v.Names
+	if names == nil {
+		names = zone.SiteNames()
+	}
+	return f.IsAboutAddress() && dns.Within(f.Domain, zone.Name) && slices.Contains(names, zone.Relative(f.Domain))
 }

@@ -27,17 +27,23 @@ func (v *resetVerb) Run(c *cli.Context, server *local.Server) error {
 	if err = cmp.Or(nameErr, typeErr, err); err != nil {
 		return err
 	}
-	changes := len(zone.Sets)
-	if zone.Reset(name, kind); len(zone.Sets) == changes {
+	changed, err := zone.Revert(z.Defaults, dns.Key{Name: name, Type: kind})
+	if err != nil {
+		return err
+	}
+	if !changed {
 		c.Notef("zone %s has no changes to %s %s; nothing changed", zone.Name, name, kind)
 		return nil
 	}
-	if err = zone.Check(z.Defaults, before); err == nil {
-		err = dnsops.Save(c, z, zone, nil)
+	if err := zone.Check(z.Defaults, before); err != nil {
+		return err
 	}
-	if err == nil {
-		c.Notef("reset %s %s in zone %s", name, kind, zone.Name)
-		z.Report(zone, before)
+	watch := z.Watch(c, zone.Name)
+	if err := dnsops.Save(c, z, zone, nil); err != nil {
+		return err
 	}
-	return err
+	c.Notef("reset %s %s in zone %s", name, kind, zone.Name)
+	z.Report(zone, before)
+	watch.Report(c, func(f dns.Finding) bool { return f.Domain == zone.Absolute(name) && f.IsAboutAddress() })
+	return nil
 }

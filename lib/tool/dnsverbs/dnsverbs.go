@@ -3,6 +3,7 @@ package dnsverbs
 
 import (
 	"slices"
+	"strings"
 
 	"iwx/lib/cli"
 	"iwx/lib/dns"
@@ -23,7 +24,8 @@ func Examples() map[string]string {
 			iwx-dns add example.org @ MX 20 mail.example.net
 			iwx-dns add example.org - <mail.txt`,
 		"edit": `iwx-dns edit example.org www A 192.0.2.11
-			iwx-dns edit example.org @ MX --ttl 1h`,
+			iwx-dns edit example.org @ MX --ttl 1h
+			iwx-dns edit example.org --ttl 60`,
 		"delete": `iwx-dns delete example.org shop
 			iwx-dns delete example.org @ MX 20 mail.example.net
 			iwx-dns delete example.net --yes`,
@@ -67,7 +69,7 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 		const empty = "no zones yet: iwx-site add example.org, or iwx-dns import FILE"
 		return cli.Table[dns.Zone]{Singular: "zone", Plural: "zones", Empty: empty, Columns: []cli.Column[dns.Zone]{
 			{Name: "zone", Value: func(z dns.Zone) any { return z.Name }},
-			{Name: "site", Value: func(z dns.Zone) any { return !z.Imported }},
+			{Name: "site", Value: func(z dns.Zone) any { return !z.Imported || z.IsSite }},
 			{Name: "changed", Value: func(z dns.Zone) any { return len(z.Sets) }},
 			{Name: "hosts", Value: func(z dns.Zone) any { return z.Hosts }, OmitIfEmpty: true, Truncate: true},
 			{Name: "signed", Value: func(z dns.Zone) any { return z.Key != nil }, Detail: !slices.ContainsFunc(z.List, func(z dns.Zone) bool { return z.Key != nil })},
@@ -84,20 +86,41 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	type record struct {
 		dns.Set
-		data string
+		data    string
+		removed bool
 	}
 	var list []record
 	for _, set := range sets {
 		for _, data := range set.Data {
-			list = append(list, record{set, data})
+			list = append(list, record{Set: set, data: data})
 		}
+	}
+	// Scripts expect only records that are served, so they learn of removals on standard error.
+	removals := zone.Removals()
+	inTable := v.Human() && v.Columns == nil
+	for _, set := range removals {
+		text := strings.TrimSpace(strings.Join(set.Data, ", ") + " (removed)")
+		if inTable {
+			list = append(list, record{Set: set, data: text, removed: true})
+		} else {
+			c.Notef("note: %s %s %s", zone.Absolute(set.Name), set.Type, text)
+		}
+	}
+	if removals != nil && inTable {
+		defer c.Hint("to bring removed records back: iwx-dns reset " + zone.Name + " NAME TYPE")
+	}
+	ttl := func(r record) any {
+		if r.removed {
+			return nil
+		}
+		return int(r.TTL)
 	}
 	return cli.Table[record]{Singular: "record", Plural: "records", Columns: []cli.Column[record]{
 		{Name: "name", Value: func(r record) any { return r.Name }},
 		{Name: "type", Value: func(r record) any { return r.Type }},
-		{Name: "ttl", Head: "TTL", Value: func(r record) any { return int(r.TTL) }},
+		{Name: "ttl", Head: "TTL", Value: ttl},
 		{Name: "data", Value: func(r record) any { return r.data }, Truncate: true},
-		{Name: "own", Value: func(r record) any { return r.Custom && (len(r.Data) == 1 || zone.Owns(r.Key(), r.data)) }},
+		{Name: "own", Value: func(r record) any { return r.removed || zone.Owns(r.Set, r.data) }},
 	}}.Write(c, v.Output, list)
 }
 
@@ -115,6 +138,7 @@ func (v *exportVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
+	zone.Texts = nil // The challenges of a certificate authority will be gone in a minute.
 	text, err := dns.Render(zone, z.Defaults)
 	if err != nil {
 		return err

@@ -14,11 +14,10 @@ import (
 	"iwx/lib/sys/lists"
 )
 
-// recordFlags name records of a zone.
+// recordFlags are the common arguments of add and edit.
 type recordFlags struct {
 	TTL  string `name:"ttl" placeholder:"TIME" help:"How long resolvers may cache the records of this name and type, in seconds or as 1h or 7d."`
 	Zone string `arg:"" complete:"zone" help:"Zone name."`
-	Name string `arg:"" complete:"record" help:"Record name, relative to the zone; @ is the zone itself."`
 }
 
 // parseRecord parses the arguments NAME TYPE DATA... of a record in a zone. If words is empty, the record
@@ -50,6 +49,7 @@ func phrase(r dns.Record, zone *dns.Zone) string {
 
 type addVerb struct {
 	recordFlags
+	Name string   `arg:"" complete:"record" help:"Record name, relative to the zone; @ is the zone itself."`
 	Type string   `arg:"" optional:"" complete:"record-type" help:"Record type, such as A, AAAA, CNAME, MX, TXT, SRV or CAA. If omitted, NAME must be a complete record, or - to read records from standard input."`
 	Data []string `arg:"" empty:"" optional:"" help:"Record data. A name that contains a dot is fully qualified."`
 }
@@ -86,7 +86,8 @@ func (v *addVerb) Run(c *cli.Context, server *local.Server) error {
 
 type editVerb struct {
 	recordFlags
-	Type string   `arg:"" complete:"record-type" help:"Record type, such as A, AAAA, CNAME, MX, TXT, SRV or CAA."`
+	Name string   `arg:"" optional:"" complete:"record" help:"Record name, relative to the zone; @ is the zone itself. Omit it to change the TTL of the whole zone."`
+	Type string   `arg:"" optional:"" complete:"record-type" help:"Record type, such as A, AAAA, CNAME, MX, TXT, SRV or CAA. Omit it to change the TTL of all types."`
 	Data []string `arg:"" empty:"" optional:"" help:"New record data, replacing all records of this name and type. Omit it to change only the TTL."`
 }
 
@@ -99,10 +100,45 @@ func (v *editVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if v.Type == "" {
+		return v.setTTL(c, server)
+	}
 	return v.change(c, server, "changed", func(zone string) ([]dns.Record, error) {
 		r, err := parseRecord(zone, v.Name, v.Type, v.Data)
 		return []dns.Record{r}, err
 	}, (*dns.Zone).Edit)
+}
+
+// setTTL changes the TTL of all records of a name, or of the whole zone.
+func (v *editVerb) setTTL(c *cli.Context, server *local.Server) error {
+	ttl, err := dns.ParseTTL(v.TTL)
+	if err != nil {
+		return err
+	}
+	z, zone, err := dnsops.Lock(c, server, v.Zone)
+	if err != nil {
+		return err
+	}
+	name, what := "", "zone "+zone.Name
+	if v.Name != "" {
+		if name, err = dns.ParseName(zone.Name, v.Name); err != nil {
+			return err
+		}
+		what = zone.Absolute(name)
+	}
+	changed, err := zone.SetTTL(z.Defaults, name, ttl)
+	if err != nil {
+		return err
+	}
+	if changed == 0 {
+		c.Notef("all records of %s already have a TTL of %d; nothing changed", what, ttl)
+		return nil
+	}
+	if err := dnsops.Save(c, z, zone, nil); err != nil {
+		return err
+	}
+	c.Notef("changed the TTL of %s of %s to %d", human.Count(changed, "record", "records"), what, ttl)
+	return nil
 }
 
 // change is the common part of add and edit. It gets the records from parse, and calls apply for each, which
@@ -148,6 +184,8 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 	if len(changed) == 0 {
 		return nil
 	}
+	watch := z.Watch(c, zone.Name)
+	defer watch.Report(c, nil)
 	if err := dnsops.Save(c, z, zone, nil); err != nil {
 		return err
 	}
@@ -157,9 +195,9 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 	removed := z.Report(zone, before, lists.Map(changed, func(r dns.Record) string { return phrase(r, zone) })...)
 	addedSPF := done == "added" && slices.ContainsFunc(changed, func(r dns.Record) bool { return dns.IsSPF(r.Data) })
 	if addedSPF && slices.ContainsFunc(removed, func(line string) bool { return strings.Contains(line, ` TXT "v=spf1`) }) {
-		c.Warnf("a name can have only one SPF record, so yours replaces the generated one")
+		c.Warnf("a name can have only one SPF record, so this one replaces the previous one")
 	}
-	return warnOfMistakes(c, z, zone, before, changed...)
+	return warnOfMistakes(c, z, zone, before)
 }
 
 type deleteVerb struct {
@@ -197,6 +235,8 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 		if z, err = dnsops.Read(c, server); err != nil { // Commit renders those that the list lacks
 			return err
 		}
+		watch := z.Watch(c, zone.Name)
+		defer watch.Report(c, nil)
 		if err := dnsops.Commit(c, z, zone.Name, nil, func(ctx context.Context) error { return z.Store.DeleteZone(ctx, zone.Name) }); err != nil {
 			return err
 		}
@@ -225,31 +265,29 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
+	watch := z.Watch(c, zone.Name)
+	defer watch.Report(c, nil)
 	if err := dnsops.Save(c, z, zone, former); err != nil {
 		return err
 	}
 	c.Notef("deleted %s of %s", human.Count(n, "record", "records"), phrase(r, zone))
 	z.Report(zone, before, phrase(r, zone))
 	isAddress := func(s dns.Set) bool { return s.Name == r.Name && (s.Type == "A" || s.Type == "AAAA") && !s.Custom }
-	if after, _ := zone.Compose(z.Defaults); slices.ContainsFunc(after, isAddress) && !slices.ContainsFunc(before, isAddress) {
+	after, _ := zone.Compose(z.Defaults) // The zone has been rendered.
+	hasReturned := slices.ContainsFunc(after, isAddress) && !slices.ContainsFunc(before, isAddress)
+	if hasReturned && slices.Contains(zone.SiteNames(), r.Name) {
 		c.Notef("%s belongs to a site, so it now points to the cluster", zone.Absolute(r.Name))
 	}
-	return warnOfMistakes(c, z, zone, before, r)
+	return warnOfMistakes(c, z, zone, before)
 }
 
 // warnOfMistakes warns of records that are valid, but probably a mistake. before has the zone's sets before
 // the change, so that only new mistakes are reported.
-func warnOfMistakes(c *cli.Context, z *dnsops.Zones, zone *dns.Zone, before []dns.Set, changed ...dns.Record) error {
+func warnOfMistakes(c *cli.Context, z *dnsops.Zones, zone *dns.Zone, before []dns.Set) error {
 	warnings, err := zone.Warnings(z.Defaults, before)
 	z.WarnAll(warnings)
 	if len(warnings) > 0 {
 		c.Notef("hint: iwx-dns list %s", zone.Name)
-	}
-	changed = lists.Filter(changed, func(r dns.Record) bool {
-		return r.Type == "MX" || r.Type == "NS" || r.Type == "CNAME" && zone.Mail != nil || dns.IsSPF(r.Data)
-	})
-	if err == nil && len(changed) > 0 {
-		err = dnsops.Warn(c, z.Server, lists.Map(changed, func(r dns.Record) string { return zone.Absolute(r.Name) })...)
 	}
 	return err
 }

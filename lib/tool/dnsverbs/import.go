@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 type importVerb struct {
@@ -45,13 +45,15 @@ func (v *importVerb) Run(c *cli.Context, server *local.Server) error {
 	replaces := zone != nil
 	var before []dns.Set
 	if !replaces {
-		zone = &dns.Zone{Name: file.Zone}
+		if zone, err = z.Planned(c, file.Zone); err != nil {
+			return err
+		}
 	} else if before, err = zone.Compose(z.Defaults); err != nil {
 		return err
 	}
-	former := *zone
-	zone.IsSite = replaces && slices.Contains(zone.SiteNames(), dns.Apex)
-	zone.Imported, zone.Kept, zone.Sets = true, false, file.Sets
+	if err := zone.Replace(z.Defaults, file.Sets); err != nil {
+		return err
+	}
 	zone.FollowSerial(file.Serial, c.Now())
 	after, err := zone.Compose(z.Defaults)
 	if err != nil {
@@ -72,14 +74,19 @@ func (v *importVerb) Run(c *cli.Context, server *local.Server) error {
 			c.Warnf("zone %s will lose most of its records: %s", zone.Name, changes)
 		}
 	}
+	watch := z.Watch(c, zone.Name)
+	defer watch.Report(c, nil)
 	if err := dnsops.Save(c, z, zone, nil); err != nil {
 		return err
 	}
 	noteImported(c, file)
+	if replaces {
+		noteUnlisted(c, zone, file, before, after)
+	}
 	if zone.Key == nil {
 		warnIfSigned(c, server, file)
 	}
-	server.WarnAll(append(warnings, former.Lost(z.Defaults, before, after)...))
+	server.WarnAll(warnings)
 	return nil
 }
 
@@ -121,6 +128,22 @@ func noteImported(c *cli.Context, file *dns.File) {
 			list = append(list[:most:most], fmt.Sprintf("and %d more", n))
 		}
 		c.Notef("skipped: %s: %s", strings.Join(list, ", "), l.Why)
+	}
+}
+
+// noteUnlisted names the generated records that a zone still serves, although the file does not have them.
+func noteUnlisted(c *cli.Context, zone *dns.Zone, file *dns.File, before, after []dns.Set) {
+	wasServed := lists.Set(lists.Map(before, dns.Set.Key))
+	inFile := lists.Set(lists.Map(file.Sets, dns.Set.Key))
+	var unlisted []string
+	for _, set := range dns.WithoutNameServers(after) {
+		if wasServed[set.Key()] && !inFile[set.Key()] {
+			unlisted = append(unlisted, zone.Absolute(set.Name)+" "+set.Type)
+		}
+	}
+	if unlisted != nil {
+		c.Notef("kept these generated records, which the file does not have: %s", human.JoinAtMost(unlisted, 20))
+		c.Hint("to remove one: iwx-dns delete " + zone.Name + " NAME TYPE")
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"iwx/lib/cli"
-	"iwx/lib/desired"
+	"iwx/lib/desired/zonestate"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
@@ -99,7 +99,8 @@ type balancing struct{ *client.Balancing }
 
 // Change changes the settings, and says so if that moves the addresses in the zones.
 func (b *balancing) Change(ctx context.Context, change func(*lb.Setup) error) error {
-	defer desired.ReportZoneTargets(ctx, b.Server, desired.ZoneTargets(ctx, b.Server))
+	watch := zonestate.WatchCluster(ctx, b.Server)
+	defer watch.Report(ctx)
 	return b.Balancing.Change(ctx, change)
 }
 

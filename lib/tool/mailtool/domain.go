@@ -20,20 +20,22 @@ import (
 )
 
 type domainVerbs struct {
-	Add    domainAddVerb    `cmd:"" help:"Add a mail domain, and create or print its DNS records."`
-	List   domainListVerb   `cmd:"" journal:"no" help:"List the domains."`
-	Delete domainDeleteVerb `cmd:"" help:"Delete a domain and its addresses."`
+	Add     domainAddVerb     `cmd:"" help:"Add a mail domain, or change where its mail goes."`
+	Records domainRecordsVerb `cmd:"" journal:"no" help:"Print the DNS records that a domain needs."`
+	List    domainListVerb    `cmd:"" journal:"no" help:"List the domains."`
+	Delete  domainDeleteVerb  `cmd:"" help:"Delete a domain and its addresses."`
 }
 
 type domainAddVerb struct {
 	cli.Yes
-	SendOnly bool     `help:"Only sign the domain's mail; its mailboxes are hosted elsewhere."`
-	MX       []string `name:"mx" placeholder:"HOST" help:"Replace the MX records with this provider or filter, as HOST or 'PREFERENCE HOST' (repeatable)."`
-	LocalMX  bool     `name:"local-mx" help:"Replace the MX records with the cluster's."`
-	Domain   string   `arg:"" help:"The domain, such as example.org."`
+	SendOnly   bool     `help:"Only sign the domain's mail; its mailboxes are hosted elsewhere."`
+	MX         []string `name:"mx" placeholder:"HOST" help:"Replace the MX records with this provider or filter, as HOST or 'PREFERENCE HOST' (repeatable)."`
+	FilterFrom []string `placeholder:"RANGE" help:"Trust an outside filter at these addresses to name the original sender (repeatable)."`
+	LocalMX    bool     `name:"local-mx" help:"Replace the MX records with the cluster's."`
+	Domain     string   `arg:"" help:"The domain, such as example.org."`
 }
 
-// Run adds a domain, or switches it between send-only and mailboxes. It creates its DKIM key, updates the mail server,
+// Run adds a domain, or changes its route. It creates its DKIM key, updates the mail server,
 // and adds or prints its DNS records. The first domain replaces the mail configuration of every server, so Run asks
 // for confirmation.
 func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
@@ -41,20 +43,25 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	route, err := v.route(domain)
+	records, err := v.mxRecords(domain)
 	if err != nil {
 		return err
 	}
-	change, err := dnsops.BeginMail(c, m.Server, domain, route)
+	change, err := dnsops.BeginMail(c, m.Server, domain, records)
 	if err != nil {
 		return err
 	}
-	known, wasSendOnly := m.hasDomain(domain), slices.Contains(m.directory.SendOnly, domain)
+	known, before := m.hasDomain(domain), m.directory.Routes[domain]
+	outside, missing := m.lookUpMX(c, domain, records.MX, change.Defaults)
+	route, err := v.route(before, outside)
+	if err != nil {
+		return err
+	}
 	switch {
-	case known && wasSendOnly == v.SendOnly:
+	case known && route.Equal(before):
 		c.Notef("%s is already a mail domain", domain)
-	case known && v.SendOnly:
-		if err := c.Confirm(v.Yes.Yes, "stop accepting mail for %s, and deliver it according to its MX record?", domain); err != nil {
+	case known && route.SendOnly != before.SendOnly:
+		if err := v.confirmRoute(c, domain); err != nil {
 			return err
 		}
 	case m.checkHasMail() != nil:
@@ -73,11 +80,9 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	add := m.Store.AddMailDomain
-	if v.SendOnly {
-		add = m.Store.AddSendOnlyDomain
-	}
-	if err := add(c, domain, key); err != nil {
+	hosted := mail.HostedDomain{Name: domain, Route: route, Key: cmp.Or(m.directory.Keys[domain], key)}
+	mxHere, err := m.saveRoute(c, hosted, change.Defaults)
+	if err != nil {
 		return err
 	}
 	if err := mailops.Serve(c, m.Server, c.Now); err != nil {
@@ -91,7 +96,24 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 		c.Hint(mailserver.InstallHint)
 	}
 	m.WarnIfDown("the nodes get the change when it runs")
-	return m.publishRecords(c, change, mail.HostedDomain{Name: domain, SendOnly: v.SendOnly, Key: cmp.Or(m.directory.Keys[domain], key)}, route.MX)
+	if !route.Equal(before) {
+		reportRoute(c, domain, before, route)
+	}
+	if err := m.publishRecords(c, change, hosted, records.MX); err != nil {
+		return err
+	}
+	for _, host := range missing {
+		host.warn(c, domain, route.SendOnly)
+	}
+	if route.Filtered && len(route.FilterFrom) == 0 {
+		detail, hint := mailcheck.NoRanges(domain)
+		c.Warnf("%s", detail)
+		c.Hint(hint)
+	}
+	if route.SendOnly {
+		return m.reportMove(c, domain, mxHere && change.Zone == nil) // A zone here has its own warning.
+	}
+	return nil
 }
 
 type domainListVerb struct {
@@ -108,13 +130,17 @@ func (v *domainListVerb) Run(c *cli.Context, m *mailboxes) error {
 			accounts[mail.Domain(a.Name)]++
 		}
 	}
-	sendOnly := m.directory.SendOnly
-	domains := slices.Sorted(slices.Values(slices.Concat(m.directory.Domains, sendOnly)))
+	routes := m.directory.Routes
+	domains := slices.Sorted(slices.Values(slices.Concat(m.directory.Domains, m.directory.SendOnly)))
+	anySendOnly := slices.ContainsFunc(domains, func(d string) bool { return routes[d].SendOnly })
+	anyDetour := slices.ContainsFunc(domains, func(d string) bool { return routes[d].Filtered || m.directory.IsLeaving(d) })
 	return cli.Table[string]{Singular: "domain", Plural: "domains", Empty: "no domains yet: iwx-mail domain add example.org", Columns: []cli.Column[string]{
 		{Name: "domain", Value: func(d string) any { return d }},
 		{Name: "accounts", Value: func(d string) any { return accounts[d] }},
 		{Name: "aliases", Value: func(d string) any { return aliases[d] }},
-		{Name: "send_only", Value: func(d string) any { return slices.Contains(sendOnly, d) }, Detail: len(sendOnly) == 0},
+		{Name: "send_only", Value: func(d string) any { return routes[d].SendOnly }, Detail: !anySendOnly},
+		{Name: "route", Value: func(d string) any { return m.routeName(d) }, Detail: !anyDetour},
+		{Name: "filter_from", Value: func(d string) any { return routes[d].FilterFrom }, Detail: true},
 	}}.Write(c, v.Output, domains)
 }
 

@@ -22,7 +22,8 @@ func Tool() cli.Tool {
 		Complete: view.Completer(complete),
 		Examples: map[string]string{
 			"domain add": `iwx-mail domain add example.org
-				iwx-mail domain add shop.example --send-only`,
+				iwx-mail domain add shop.example --send-only
+				iwx-mail domain add example.org --mx in.filter.example --filter-from 192.0.2.0/24`,
 			"release": `iwx-mail release ann@example.org`,
 			"discard": `iwx-mail discard shop.example
 				iwx-mail discard 20017

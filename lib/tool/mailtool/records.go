@@ -1,37 +1,37 @@
 package mailtool
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
 	"iwx/lib/cli"
+	"iwx/lib/desired/zonestate"
 	"iwx/lib/dns"
 	"iwx/lib/mail"
 	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/mail/mailcheck"
-	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 )
 
-// route returns where the flags want the MX records to lead. Hosts without a preference get 10, 20 and so on.
-func (v *domainAddVerb) route(domain string) (dnsops.MailRoute, error) {
-	route := dnsops.MailRoute{Local: v.LocalMX}
-	if v.LocalMX && (v.SendOnly || v.MX != nil) {
-		return route, fault.Hint(fault.New(fault.Usage, "--local-mx cannot be combined with --send-only or --mx"), "iwx-mail domain add --help")
+type domainRecordsVerb struct {
+	Domain string `arg:"" complete:"domain" help:"The domain."`
+}
+
+// Run prints the DNS records that a domain needs.
+func (v *domainRecordsVerb) Run(c *cli.Context, m *mailboxes) error {
+	domain, err := m.domain(v.Domain)
+	if err != nil {
+		return err
 	}
-	for i, text := range v.MX {
-		words := strings.Fields(text)
-		if len(words) == 1 {
-			words = []string{fmt.Sprint(10 * (i + 1)), words[0]}
-		}
-		data, err := dns.ParseData(domain, "MX", words)
-		if err != nil {
-			return route, err
-		}
-		route.MX = append(route.MX, data)
+	change, err := dnsops.BeginMail(c, m.Server, domain, dnsops.MailRoute{})
+	if err != nil {
+		return err
 	}
-	return route, nil
+	if change.Zone != nil {
+		c.Notef("this cluster serves the zone; to see what it has: iwx-dns list %s", change.Zone.Name)
+	}
+	d := mail.HostedDomain{Name: domain, Route: m.directory.Routes[domain], Key: m.directory.Keys[domain]}
+	return m.printRecords(c, change, d, nil)
 }
 
 // publishRecords serves the records of a domain, or prints them if its zone is elsewhere.
@@ -46,15 +46,35 @@ func (m *mailboxes) publishRecords(c *cli.Context, change *dnsops.MailChange, d 
 	if change.Zone != nil {
 		return change.Finish(c)
 	}
+	c.Notef("add these records at the DNS provider for %s (@ is the domain itself):", d.Name)
+	if err := m.printRecords(c, change, d, mx); err != nil {
+		return err
+	}
+	if d.SendOnly && slices.Contains(m.directory.Domains, d.Name) {
+		c.Notef("keep the address of %s until senders have forgotten the former MX record", mail.Host(d.Name))
+	}
+	if d.SendOnly || d.Filtered || mx != nil {
+		return nil
+	}
+	if hosts := mailcheck.ForeignMX(c, m.Server, d.Name, change.Defaults); len(hosts) > 0 {
+		c.Warnf("the MX record of %s points elsewhere, to %s, but this cluster now delivers its own mail for that domain here", d.Name, strings.Join(hosts, ", "))
+		c.Hint("if its mailboxes stay there: iwx-mail domain add --send-only " + d.Name +
+			"\nif that is a filter: iwx-mail domain add " + d.Name + " --filter-from RANGE" +
+			"\nto move them here: change its MX record as shown")
+	}
+	return nil
+}
+
+// printRecords prints the records of a domain for the web forms of providers: without the quotes and final dots of a zone
+// file. mx has the data of MX records that replace the cluster's, if any.
+func (m *mailboxes) printRecords(c *cli.Context, change *dnsops.MailChange, d mail.HostedDomain, mx []string) error {
 	if err := dnsops.AddSenders(c, m.Server, change.Cluster, change.Defaults); err != nil { // This may be the first domain.
 		return err
 	}
-	sets := (&dns.Zone{Name: d.Name}).MailRecords(change.Defaults, dnsops.MailDomain(d))
-	if mx != nil {
+	sets := (&dns.Zone{Name: d.Name}).MailRecords(change.Defaults, zonestate.MailDomain(d))
+	if mx != nil || d.Filtered {
 		sets = append(slices.DeleteFunc(sets, func(s dns.Set) bool { return s.Type == "MX" }), dns.Set{Name: dns.Apex, Type: "MX", Data: mx})
 	}
-	// Print them for the web forms of providers: without the quotes and final dots of a zone file.
-	c.Notef("add these records at the DNS provider for %s (@ is the domain itself):", d.Name)
 	for _, set := range sets {
 		for _, data := range set.Data {
 			if err := c.Printf("%-18s %-5s %s\n", set.Name, set.Type, strings.TrimSuffix(dns.Unquote(data), ".")); err != nil {
@@ -62,15 +82,11 @@ func (m *mailboxes) publishRecords(c *cli.Context, change *dnsops.MailChange, d 
 			}
 		}
 	}
+	if d.Filtered {
+		c.Notef("the MX records name the filter; have it deliver to %s", mail.Host(d.Name))
+	}
 	if terms := change.Defaults.SPFTerms(); d.SendOnly && terms != nil {
 		c.Notef("if it already has an SPF record, only add %s to that", strings.Join(terms, " "))
-	}
-	if d.SendOnly || mx != nil {
-		return nil
-	}
-	if hosts := mailcheck.ForeignMX(c, m.Server, d.Name, change.Defaults); len(hosts) > 0 {
-		c.Warnf("the MX record of %s points elsewhere, to %s, but this cluster now delivers its own mail for that domain here", d.Name, strings.Join(hosts, ", "))
-		c.Hint("if its mailboxes stay there: iwx-mail domain add --send-only " + d.Name + "\nto move them here: change its MX record as shown")
 	}
 	return nil
 }

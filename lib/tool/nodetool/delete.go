@@ -7,6 +7,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/desired/zonestate"
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/sys/fault"
@@ -88,6 +89,8 @@ func (v *deleteVerb) Run(c *cli.Context) error {
 		c.Notef("revoked token %s, for %s", open.ID, open.Name)
 	}
 
+	watch := zonestate.WatchCluster(c, server)
+	defer watch.ReportAnswers(c)
 	if !v.Force {
 		return v.removeAndWait(c, server, node, progress)
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"iwx/lib/cli"
-	"iwx/lib/desired"
+	"iwx/lib/desired/zonestate"
 	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/conf"
@@ -126,12 +126,12 @@ func configure(c *cli.Context, changes []setup.Change, dryRun bool) error {
 	if err != nil { // Only a manager has zones to report on.
 		return here.Configure(changes, dryRun)
 	}
-	before := desired.ZoneTargets(c, manager)
+	watch := zonestate.WatchCluster(c, manager)
 	if err = here.Configure(changes, dryRun); err != nil {
 		return err
 	}
 	if manager.Config, err = conf.Load(c, manager.Paths.Config); err == nil {
-		desired.ReportZoneTargets(c, manager, before)
+		watch.Report(c)
 	}
 	return err
 }

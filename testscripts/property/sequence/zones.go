@@ -71,7 +71,7 @@ func (r *run) moveAddress() {
 	}
 }
 
-// moveMail changes where the mail of a domain goes. Its MX record has to agree, or else the status has to say so.
+// moveMail changes where the mail of a domain goes. Its MX record has to agree, so the status does not mention it.
 func (r *run) moveMail() {
 	s := r.ownSite()
 	flags := r.pick("--send-only --mx in.provider.test", "--mx filter.provider.test", "--local-mx")
@@ -80,9 +80,13 @@ func (r *run) moveMail() {
 	if arrives != (flags == "--local-mx") {
 		failf("the MX record of %s has not moved", s.name)
 	}
-	delivered := r.now.get(fact{s.user, "mail_domains", s.name, ""}, "send_only") == ""
-	status, _, _ := execute("iwx-cluster-setup status 2>&1 | grep 'MX record'", 0)
-	if strings.Contains(status, s.name) != (arrives != delivered) {
+	domain := fact{s.user, "mail_domains", s.name, ""}
+	direct := r.now.get(domain, "send_only") == "" && r.now.get(domain, "filtered") == ""
+	if direct != arrives {
+		failf("the route of %s has not changed with its MX record", s.name)
+	}
+	status, _, _ := execute("iwx-cluster-setup status 2>&1 | grep 'MX record of'", 0)
+	if strings.Contains(status, s.name) {
 		failf("the status is wrong about the mail of %s: %s", s.name, status)
 	}
 }

@@ -74,7 +74,7 @@ func Run(ctx context.Context, server *local.Server, directory *mail.Directory, o
 	if !mailserver.Has(ctx, server.Root, mailserver.Rewriter) && d.forwardsOutside() {
 		d.add("SRS", "missing", condition.Warning, "postsrsd is not installed: when a forward fails, postmaster@"+domain+" is notified instead of the sender", host.FamilyOf(server.Root).InstallPackages("postsrsd"))
 	}
-	if !d.sendOnly() {
+	if slices.Contains(directory.Domains, domain) {
 		if err := d.checkServers(ctx, o.Limit); err != nil {
 			return nil, err
 		}
@@ -103,9 +103,7 @@ type domainChecker struct {
 	list      []condition.Condition
 }
 
-func (d *domainChecker) sendOnly() bool {
-	return slices.Contains(d.directory.SendOnly, d.domain)
-}
+func (d *domainChecker) route() mail.Route { return d.directory.Routes[d.domain] }
 
 // forwardsOutside reports whether an address of the domain forwards mail to another server.
 func (d *domainChecker) forwardsOutside() bool {
@@ -145,6 +143,10 @@ func (d *domainChecker) checkInbound(ctx context.Context, addrs []netip.Addr, hi
 		detail = fmt.Sprintf("%s resolves to %s, where this cluster does not accept mail", host, addrs[foreign])
 	}
 	d.addDNSResult("address", nil, condition.Failed, detail, hint)
+	if d.route().Filtered {
+		d.checkFilter(ctx)
+		return
+	}
 
 	servers, err := d.resolver.mx(ctx, d.domain)
 	detail = ""
@@ -153,7 +155,7 @@ func (d *domainChecker) checkInbound(ctx context.Context, addrs []netip.Addr, hi
 	} else if !slices.Contains(servers, host) && !d.resolver.leadsHere(ctx, d.domain, servers, d.defaults) {
 		detail = "mail for " + d.domain + " goes elsewhere, to " + strings.Join(servers, ", ")
 	}
-	d.addDNSResult("MX", err, condition.Failed, detail, hint)
+	d.addDNSResult("MX", err, condition.Failed, detail, hint+"\nif that is a filter: iwx-mail domain add "+d.domain+" --filter-from RANGE")
 	for _, node := range d.defaults.Backups {
 		detail = ""
 		if !slices.ContainsFunc(servers, func(name string) bool {
@@ -169,7 +171,7 @@ func (d *domainChecker) checkInbound(ctx context.Context, addrs []netip.Addr, hi
 // checkNames checks the domain's DNS records for mail, and those of the addresses from which mail leaves.
 func (d *domainChecker) checkNames(ctx context.Context) {
 	host, flag := mail.Host(d.domain), ""
-	if d.sendOnly() {
+	if d.route().SendOnly {
 		flag = "--send-only "
 	}
 	hint := fmt.Sprintf("iwx-mail domain add %s%s adds the missing records, or prints them", flag, d.domain)
@@ -181,15 +183,10 @@ func (d *domainChecker) checkNames(ctx context.Context) {
 		d.add("DNS", "unknown", condition.Unknown, fmt.Sprintf("cannot look up the records of %s: %v", d.domain, err), "check the name server in /etc/resolv.conf: getent hosts "+host)
 		return
 	}
-	if !d.sendOnly() {
+	if !d.route().SendOnly {
 		d.checkInbound(ctx, addrs, hint)
 	} else {
-		servers, err := d.resolver.mx(ctx, d.domain)
-		detail := ""
-		if d.resolver.leadsHere(ctx, d.domain, servers, d.defaults) && !slices.ContainsFunc(d.defaults.Mail, netip.Addr.IsPrivate) {
-			detail = "the MX record of " + d.domain + " points to this cluster, which does not accept its mail"
-		}
-		d.addDNSResult("MX", err, condition.Failed, detail, "iwx-mail domain add "+d.domain)
+		d.checkElsewhere(ctx)
 		addrs, _ = d.resolver.addresses(ctx, d.outgoing.HELO) // the mail host is another provider's
 	}
 

@@ -2,11 +2,9 @@ package mailcheck
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -16,82 +14,43 @@ import (
 	"iwx/lib/dns"
 	"iwx/lib/local"
 	"iwx/lib/mail"
-	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/fault"
+	"iwx/lib/ops/mail/maildns"
 	"iwx/lib/sys/lists"
 )
 
 // resolver looks up DNS records as other mail servers do. A name without records is no error.
 type resolver struct{ spf.DNSResolver }
 
-// newResolver returns the server's DNS resolver. With --root, it uses the first name server in etc/resolv.conf
-// below that directory.
-func newResolver(server *local.Server) resolver {
-	if !server.Sandboxed() {
-		return resolver{net.DefaultResolver}
-	}
-	file := filepath.Join(server.Root, "etc/resolv.conf")
-	return resolver{&net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
-		text, err := atomicfile.ReadText(file)
-		if err != nil {
-			return nil, err
-		}
-		fields := strings.Fields(text)
-		if len(fields) < 2 || fields[0] != "nameserver" {
-			return nil, fault.Errorf("%s lists no name servers", file)
-		}
-		return (&net.Dialer{}).DialContext(ctx, network, net.JoinHostPort(fields[1], "53"))
-	}}}
-}
+func newResolver(server *local.Server) resolver { return resolver{maildns.NewResolver(server)} }
 
-// lookUp calls the DNS lookup find for a name, with a time limit. A name without such records gives nil and
-// no error.
-func lookUp[T any](ctx context.Context, name string, find func(ctx context.Context, name string) ([]T, error)) ([]T, error) {
-	limited, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	list, err := find(limited, name)
-	if missing := (*net.DNSError)(nil); errors.As(err, &missing) && missing.IsNotFound {
-		return nil, nil
-	}
-	return list, err
-}
-
-func (r resolver) addresses(ctx context.Context, name string) (list []netip.Addr, err error) {
-	found, err := lookUp(ctx, name+".", r.LookupIPAddr)
-	for _, ip := range found {
-		addr, _ := netip.AddrFromSlice(ip.IP)
-		list = append(list, addr.Unmap())
-	}
-	return list, err
+func (r resolver) addresses(ctx context.Context, name string) ([]netip.Addr, error) {
+	return maildns.Addresses(ctx, r, name)
 }
 
 // mx returns the names of the servers that take mail for a domain.
 func (r resolver) mx(ctx context.Context, domain string) (names []string, err error) {
-	list, err := lookUp(ctx, domain+".", r.LookupMX)
+	list, err := maildns.LookUp(ctx, domain+".", r.LookupMX)
 	return lists.Map(list, func(mx *net.MX) string { return strings.TrimSuffix(strings.ToLower(mx.Host), ".") }), err
 }
 
 // txt returns the TXT records of a name that begin with prefix, in any case.
 func (r resolver) txt(ctx context.Context, name, prefix string) ([]string, error) {
-	list, err := lookUp(ctx, name+".", r.LookupTXT)
+	list, err := maildns.LookUp(ctx, name+".", r.LookupTXT)
 	return lists.Filter(list, func(text string) bool { return strings.HasPrefix(strings.ToLower(text), strings.ToLower(prefix)) }), err
 }
 
 // reverseNames returns the reverse names of an address.
 func (r resolver) reverseNames(ctx context.Context, addr netip.Addr) ([]string, error) {
-	list, err := lookUp(ctx, addr.String(), r.LookupAddr)
+	list, err := maildns.LookUp(ctx, addr.String(), r.LookupAddr)
 	return lists.Map(list, func(name string) string { return strings.TrimSuffix(name, ".") }), err
 }
 
 // leadsHere reports whether one of a domain's mail servers is this cluster.
 func (r resolver) leadsHere(ctx context.Context, domain string, hosts []string, cluster *dns.Defaults) bool {
-	own := slices.Clone(cluster.Mail)
-	for _, server := range cluster.Servers {
-		own = append(own, server.Addrs...)
-	}
+	own := maildns.OwnAddresses(cluster)
 	return slices.ContainsFunc(hosts, func(host string) bool {
 		addrs, _ := r.addresses(ctx, host)
-		return slices.ContainsFunc(addrs, func(a netip.Addr) bool { return slices.Contains(own, a) }) ||
+		return maildns.HasOwnAddress(addrs, cluster) ||
 			host == mail.Host(domain) && (len(addrs) == 0 || slices.ContainsFunc(own, netip.Addr.IsPrivate)) // behind NAT, only the name can tell
 	})
 }

@@ -44,7 +44,7 @@ func (a *Answer) AddSettings(ctx context.Context, server *local.Server, domain s
 	if err != nil {
 		return err
 	}
-	records = lists.Filter(records, func(f dns.Finding) bool { return f.Kind == dns.Pinned })
+	records = lists.Filter(records, dns.Finding.IsAboutAddress)
 	rules, err := checkRules(ctx, server, domain)
 	a.settings = slices.Concat(templates, certificates, strays, dnsops.FindingConditions(records), rules)
 	return err

@@ -1,4 +1,4 @@
-package dns
+package zonestate
 
 import (
 	"fmt"
@@ -35,7 +35,7 @@ func TestRelated(t *testing.T) {
 		"new.example":     "[]",
 		"new.internal":    "[a.internal b.internal] internal",
 	} {
-		sites, edited, err := related(t.Context(), store, []string{name})
+		sites, edited, err := Related(t.Context(), store, []string{name})
 		got := fmt.Sprint(sites)
 		for i := range edited {
 			got += " " + edited[i].Name
