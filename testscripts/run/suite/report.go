@@ -116,7 +116,12 @@ func (r *report) add(action string, t result) {
 // summarize prints the output of the failed tests, then their names, then the counts.
 func (r *report) summarize(w io.Writer) {
 	for _, t := range r.failed {
-		fmt.Fprintf(w, "\n=== %s\n%s", t.test, t.output)
+		// The failing line comes first, because the output of a script is long and CI may show only its beginning.
+		fmt.Fprintf(w, "\n=== %s\n", t.test)
+		if where := whereScriptFailed(t.output); where != "" {
+			fmt.Fprintf(w, "%s\n--- the whole output:\n", where)
+		}
+		fmt.Fprint(w, t.output)
 	}
 	fmt.Fprintln(w)
 	slices.SortFunc(r.passed, func(a, b result) int { return cmp.Compare(b.seconds, a.seconds) })
