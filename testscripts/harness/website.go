@@ -161,7 +161,9 @@ func endServers(dir string) {
 			}
 			args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.PID))
 			cwd, _ := os.Readlink(fmt.Sprintf("/proc/%d/cwd", p.PID)) // Postfix's master has no path in its arguments
-			if strings.Contains(string(args)+" "+cwd, dir+"/") {
+			// The relay of a web application has the site's home only in its environment.
+			environment, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", p.PID))
+			if strings.Contains(string(args)+" "+cwd+" "+string(environment), dir+"/") {
 				found = true
 				_ = syscall.Kill(-p.PID, syscall.SIGKILL) // with its workers, if it leads them
 				_ = syscall.Kill(p.PID, syscall.SIGKILL)
