@@ -188,6 +188,7 @@ func (s *session) setup(env *testscript.Env) error {
 	env.Setenv("SEEDS", os.Getenv("SEEDS"))             // for takeovers/sequences.txtar, faults/faults.txtar and mail-model.txtar
 	env.Setenv("FAULTS", os.Getenv("FAULTS"))
 	env.Setenv("ENGINE", os.Getenv("ENGINE"))
+	env.Setenv("SLOWER", cmp.Or(os.Getenv("SLOWER"), "1")) // for the load in takeovers/automatic.txtar
 	env.Setenv("MANUAL", filepath.Join(browser, "../../../man"))
 	env.Setenv("QUORUM", fmt.Sprint(clusterNet, quorum))
 	env.Setenv("SHARE", s.lab.share()) // which the servers see as /lab
