@@ -42,6 +42,12 @@ type Memory struct {
 	FailedAt time.Time       `json:"failed_at"` // the first time in a row
 }
 
+// ForgetUnreported forgets the problems that began before boot and were never reported, so that their delay starts again.
+// Otherwise the time that the server was down would count, and a brief problem on each side of it would look like a long one.
+func (m Memory) ForgetUnreported(boot time.Time) {
+	maps.DeleteFunc(m.Told, func(_ string, t Told) bool { return t.Said == "" && t.Changed.Before(boot) })
+}
+
 // Conditions returns a condition for each way that cannot send.
 func Conditions(memories map[string]Memory) (list []condition.Condition) {
 	for _, way := range slices.Sorted(maps.Keys(memories)) {

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/ops/node/maintenance"
+	"iwx/lib/site/job"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
@@ -75,6 +76,10 @@ func (a *Alerter) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 			return err
 		}
 		a.saved = true
+		boot := a.Server.Now().Add(-job.Clock())
+		for _, memory := range a.memory {
+			memory.ForgetUnreported(boot)
+		}
 	}
 	ways := spec.Channels()
 	var found *alert.Situation
