@@ -422,7 +422,8 @@ func CheckShare(ctx context.Context, server *local.Server) error {
 		}
 	}
 	if info, err := os.Stat(filepath.Join(server.Root, share)); err != nil || !info.IsDir() {
-		return fault.Hint(fault.New(fault.Failed, "share %s does not exist", share), "iwx-cluster-setup status")
+		return fault.Hint(fault.New(fault.Failed, "share %s does not exist", share),
+			"mount its disk, or create it: mkdir -p %s\nthen check it: iwx-cluster-setup status", filepath.Join(server.Root, share))
 	}
 	return nil
 }
