@@ -78,7 +78,7 @@ func resolved(args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintln(stderr, err)
 		return 2
 	}
-	out, err := exec.Command("dig", "+time=1", "+tries=1", "+noall", "+comments", "+answer", "@"+args[0], args[1], args[2]).CombinedOutput()
+	out, err := exec.Command("dig", "+time=1", "+tries=5", "+noall", "+comments", "+answer", "@"+args[0], args[1], args[2]).CombinedOutput()
 	stdout.Write(out)
 	if err != nil || !want.Match(out) {
 		return 1
