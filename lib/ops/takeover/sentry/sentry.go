@@ -251,10 +251,12 @@ func (d *decider) decide(ctx context.Context) error {
 		d.Log.Info("automatic failover: "+string(decision.State), "reason", decision.Reason)
 	}
 	d.facts, d.saved.Memory, d.saved.Decision = f, memory, decision
+	// The file is written first, so that this server's status is never behind what the manager says about it.
+	err := d.saved.Write(d.Server.Run)
 	d.update(func(r *failover.Report) {
 		r.Decision, r.Witness, r.PausedUntil = decision, spec.Servers[failover.Witness-1].Name, spec.PausedUntil
 	})
-	return d.saved.Write(d.Server.Run)
+	return err
 }
 
 // act starts a failover, or follows one that was started. It returns the decision to report.
