@@ -235,7 +235,7 @@ type Alert struct {
 	Mail    []string      `toml:"mail" scope:"cluster" rule:"recipient" doc:"Email addresses that receive alerts, such as [\"ops@example.org\"]. Alerts are sent with sendmail(1)."`
 	Command string        `toml:"command" scope:"cluster" default:"" doc:"Shell command that receives each alert on standard input, for example to notify a chat room or a pager. It runs as root."`
 	Repeat  time.Duration `toml:"repeat" scope:"cluster" default:"1d" min:"0" max:"365d" doc:"Interval between reminders about an ongoing problem. 0 disables reminders."`
-	Delay   time.Duration `toml:"delay" scope:"cluster" default:"1m" min:"1s" max:"1h" doc:"How long a change must persist before it is reported. Changes within this time are combined into one alert."`
+	Delay   time.Duration `toml:"delay" scope:"cluster" default:"1m" min:"1s" max:"1h" doc:"How long a change must persist before it is reported. Changes within this time are combined into one alert. The time starts again when the server reboots."`
 }
 
 // Metrics is the [metrics] table.
