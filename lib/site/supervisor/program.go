@@ -2,7 +2,6 @@ package supervisor
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -85,7 +84,7 @@ func (s *Supervisor) record(svc *service, change func(*unit.ProgramState)) {
 func (s *Supervisor) recordExit(svc *service, r *run, err error) {
 	s.countExit(svc.Name)
 	s.record(svc, func(state *unit.ProgramState) {
-		if errors.Is(err, syscall.ESTALE) { // It could not start in the first seconds after a takeover; see noteExit.
+		if isShareDown(svc.site, err) { // It has not started, so its last result stands.
 			return
 		}
 		state.Ended = s.Now()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"os/user"
@@ -190,10 +191,24 @@ func (s *Supervisor) exited(svc *service, r *run, err error) {
 	s.noteExit(svc, what, err)
 }
 
-// noteExit reports that a service has exited or has not started. A stale share, as in the first seconds after a takeover,
-// is no fault of the site. The server reports it as a condition of its storage, so only the site's log mentions it.
-func (s *Supervisor) noteExit(svc *service, what string, err error) {
+// isShareDown reports whether a service could not start because the share is out of reach, as it is in the first seconds
+// after a takeover. The old mount goes stale, and detaching it fails the pending requests with EIO. An automount that is
+// cancelled meanwhile fails with ENODEV, and one that is stopped with EHOSTDOWN.
+func isShareDown(of *unit.Site, err error) bool {
 	if errors.Is(err, syscall.ESTALE) {
+		return true
+	}
+	var failure *fs.PathError
+	if !errors.As(err, &failure) || failure.Path != of.Dir {
+		return false
+	}
+	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENODEV) || errors.Is(err, syscall.EHOSTDOWN)
+}
+
+// noteExit reports that a service has exited or has not started. A share that is down is no fault of the site. The
+// server reports it as a condition of its storage, so only the site's log mentions it.
+func (s *Supervisor) noteExit(svc *service, what string, err error) {
+	if isShareDown(svc.site, err) {
 		s.siteLog.write(s.Now(), svc.site.Domain, "iwx", exitText(svc, "is waiting for the shared storage", err))
 		return
 	}
