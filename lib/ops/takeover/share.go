@@ -117,9 +117,7 @@ func (p *promotion) unmountShares(ctx context.Context) error {
 	}
 	mounter.NoReload = true // systemd reloads when the path gets its next unit
 	if p.IsManager() {      // their server is gone, which would take seconds to find out
-		mounter.Health = func(_ context.Context, m storage.Mount) converge.MountHealth {
-			return converge.MountHealth{Path: m.Path, State: converge.MountHung}
-		}
+		mounter.Health = assumeHung
 		if len(p.Config.Storage.Paths()) == 1 { // The reload for a second share would unload the first one's unit.
 			mounter.Successor = func(share string) string {
 				p.reloadLater = true
@@ -132,14 +130,25 @@ func (p *promotion) unmountShares(ctx context.Context) error {
 			continue
 		}
 		err := mounter.Remove(ctx, item)
+		if err != nil && !p.IsManager() {
+			// The manager has stopped serving the share, so a process that still uses it is no reason to keep it.
+			// Detaching comes second because it reloads systemd while clients are waiting.
+			mounter.Health = assumeHung
+			err = mounter.Remove(ctx, item)
+		}
 		if err == nil {
 			err = journal.End(ctx, item)
 		}
 		if err != nil {
-			return fault.Hint(err, "stop whatever is using it, then: iwx-standby promote")
+			return fault.Hint(err, "fix the cause, then: iwx-standby promote")
 		}
 	}
 	return nil
+}
+
+// assumeHung makes a storage.Mounter detach a share, even if it is in use.
+func assumeHung(_ context.Context, m storage.Mount) converge.MountHealth {
+	return converge.MountHealth{Path: m.Path, State: converge.MountHung}
 }
 
 // mirrorUnit returns the unit that mounts the mirror of a share in its place, now and at boot.
