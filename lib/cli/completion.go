@@ -241,7 +241,8 @@ func (t Tool) values(c *Context, verb *kong.Node, v *kong.Value, label string, s
 
 	// In a list, complete the last element, and do not offer the others again.
 	taken := map[string]bool{}
-	if kind == "node" || kind == "server" || v.Flag != nil && v.IsSlice() && v.Tag.Sep == ',' {
+	isServerList := kind == "node" || kind == "server" || strings.HasSuffix(kind, "-node")
+	if isServerList || v.Flag != nil && v.IsSlice() && v.Tag.Sep == ',' {
 		list := c.Args[len(c.Args)-1][start:]
 		list = list[:strings.LastIndexByte(list, ',')+1]
 		found.start, taken = start+len(list), lists.Set(strings.Split(list, ","))

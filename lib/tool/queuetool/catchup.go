@@ -8,7 +8,7 @@ import (
 )
 
 type catchUpVerb struct {
-	Skip   []string `placeholder:"ENTRY" complete:"entry" help:"Skip this entry instead of running it."`
+	Skip   []string `placeholder:"ENTRY" complete:"overdue-entry" help:"Skip this entry instead of running it."`
 	Retry  bool     `help:"Run an entry again whose outcome is unknown."`
 	DryRun bool     `help:"List the entries without running them."`
 }

@@ -6,14 +6,8 @@
 package queuetool
 
 import (
-	"fmt"
-	"slices"
-
 	"iwx/lib/cli"
 	"iwx/lib/local"
-	"iwx/lib/ops/queue/entries"
-	"iwx/lib/queue"
-	"iwx/lib/state"
 	"iwx/lib/tool/view"
 )
 
@@ -110,32 +104,4 @@ type anyServer struct{ *local.Server }
 func (*grammar) ProvideAnyServer(c *cli.Context) (anyServer, error) {
 	server, err := local.Open(c)
 	return anyServer{server}, err
-}
-
-// completeEntries is the number of the newest entries that the shell offers.
-const completeEntries = 20
-
-// complete returns the names of nodes, entries and held commands.
-func complete(c *cli.Context, kind string) []cli.Candidate {
-	server, err := local.Open(c)
-	if err != nil {
-		return nil
-	}
-	var list []cli.Candidate
-	if kind == "entry" || kind == "held" {
-		helds, _ := server.Store.HeldCommands(c) // after an error, there is less to complete
-		for i := range helds {
-			list = append(list, cli.Candidate{Value: entries.HeldName(helds[i].ID), Help: entries.CommandLine(helds[i].Body)})
-		}
-	}
-	if kind == "entry" {
-		newest := state.EntryFilter{Kind: queue.KindCommand, Newest: true, Limit: completeEntries}
-		first := len(list)
-		_ = server.Store.Entries(c, newest, func(r *queue.Record) error {
-			list = append(list, cli.Candidate{Value: fmt.Sprint(r.Seq), Help: entries.CommandLine(r.Body)})
-			return nil
-		})
-		slices.Reverse(list[first:])
-	}
-	return list
 }

@@ -79,7 +79,7 @@ func newLostEntry(r *queue.Record, nodes []cluster.Node) lostEntry {
 type acceptVerb struct {
 	cli.Yes
 	DryRun bool     `help:"Only show what would be discarded."`
-	Node   []string `arg:"" optional:"" complete:"node" help:"Node names or patterns (default: all that are diverged, rewound or have not connected since the restore)."`
+	Node   []string `arg:"" optional:"" complete:"diverged-node" help:"Node names or patterns (default: all that are diverged, rewound or have not connected since the restore)."`
 	cli.Except
 }
 

@@ -13,7 +13,7 @@ import (
 )
 
 type retryVerb struct {
-	Node []string `arg:"" optional:"" complete:"node" help:"Node names or patterns (default: the only halted node)."`
+	Node []string `arg:"" optional:"" complete:"halted-node" help:"Node names or patterns (default: the only halted node)."`
 	All  bool     `help:"Retry on all halted nodes."`
 	cli.Except
 	waitFlags

@@ -8,8 +8,8 @@ import (
 )
 
 type stopVerb struct {
-	Entry string   `arg:"" complete:"entry" help:"Entry to stop, such as 42 or 42-45, or h1 for a held command."`
-	Node  []string `short:"n" sep:"none" placeholder:"NODES" complete:"node" help:"Stop it only on these nodes."`
+	Entry string   `arg:"" complete:"running-entry" help:"Entry to stop, such as 42 or 42-45, or h1 for a held command."`
+	Node  []string `short:"n" sep:"none" placeholder:"NODES" complete:"running-node" help:"Stop it only on these nodes."`
 	cli.Except
 }
 

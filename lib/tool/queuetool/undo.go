@@ -8,7 +8,7 @@ import (
 )
 
 type undoVerb struct {
-	Entry  string  `arg:"" complete:"entry" help:"Number of the push, or a range."`
+	Entry  string  `arg:"" complete:"undoable-entry" help:"Number of the push, or a range."`
 	Check  string  `placeholder:"COMMAND" help:"Shell command to run on the restored files; if it fails, the pushed files stay."`
 	Reload *string `placeholder:"COMMAND" empty:"" help:"Shell command to run afterwards (default: the push's own)."`
 	DryRun bool    `help:"Only show what would change on each node."`

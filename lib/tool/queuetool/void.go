@@ -10,8 +10,8 @@ import (
 
 // voidArgs has the arguments of skip and done.
 type voidArgs struct {
-	Node   string `arg:"" complete:"node" help:"Node name, list or pattern."`
-	Entry  string `arg:"" optional:"" complete:"entry" help:"Entry number or range (default: the one on which the node has halted)."`
+	Node   string `arg:"" complete:"pending-node" help:"Node name, list or pattern."`
+	Entry  string `arg:"" optional:"" complete:"pending-entry" help:"Entry number or range (default: the one on which the node has halted)."`
 	Reason string `placeholder:"TEXT" empty:"" help:"Reason to record in the log."`
 	cli.Except
 	cli.Yes
@@ -37,7 +37,7 @@ func (v *doneVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type cancelVerb struct {
-	Entry  string `arg:"" complete:"entry" help:"Entry to cancel, such as 42 or 42-45, or h1 for a held command."`
+	Entry  string `arg:"" complete:"cancellable-entry" help:"Entry to cancel, such as 42 or 42-45, or h1 for a held command."`
 	Reason string `placeholder:"TEXT" empty:"" help:"Reason to record in the log."`
 	cli.Yes
 }

@@ -76,6 +76,20 @@ func RehearseUndo(ctx context.Context, server *local.Server, name entries.Name, 
 	return &Undo{Batch: b, Answers: answers, push: push, undo: undo, repeats: repeats}, nil
 }
 
+// IsInEffect reports whether a record is a push that is neither undone nor followed by another push of its files, which
+// RehearseUndo requires. It asks no node.
+func IsInEffect(ctx context.Context, server *local.Server, r *queue.Record, members []cluster.Node) bool {
+	push := entries.PushOf(r)
+	targets, err := queue.DecodeTargets(r.Targets)
+	if push == nil || err != nil {
+		return false
+	}
+	b := &entries.Batch{Server: server, Targets: targets}
+	b.Nodes = lists.Filter(members, func(n cluster.Node) bool { return targets.Include(n.ID, n.Start, r.Seq) })
+	_, _, err = laterPushes(ctx, b, r.OpID, push)
+	return err == nil
+}
+
 // warnOfFormerManager points out a node that was the manager when a push was queued, and so has kept no earlier files.
 // It can only go back to versions that the baseline has.
 func warnOfFormerManager(ctx context.Context, b *entries.Batch, push queue.OpID) error {
