@@ -33,7 +33,18 @@ type Setup struct {
 type VIP struct {
 	Addr    netip.Addr `json:"addr"`
 	AddedAt time.Time  `json:"added_at"`
+	Publish Publish    `json:"publish,omitempty"`
 }
+
+// Publish says whether the sites and mail may have a virtual IP as their address. Package desired applies it.
+type Publish string
+
+const (
+	PublishAuto Publish = "" // yes, unless it is private and the cluster has a public address
+	PublishOn   Publish = "on"
+	PublishOff  Publish = "off"
+	PublishKept Publish = "kept" // like PublishOn, because an earlier version added it and nobody has chosen since
+)
 
 // Drain keeps new connections from a server, for one service or (Service "")
 // for all.
@@ -192,6 +203,11 @@ func (s *Setup) Policy(key netip.AddrPort) *Policy {
 // Addrs returns the virtual IPs.
 func (s *Setup) Addrs() []netip.Addr {
 	return lists.Map(s.VIPs, func(v VIP) netip.Addr { return v.Addr })
+}
+
+// VIP returns the virtual IP with an address, or nil.
+func (s *Setup) VIP(addr netip.Addr) *VIP {
+	return lists.Find(s.VIPs, func(v VIP) bool { return v.Addr == addr })
 }
 
 // HasVIP reports whether an address is one of the virtual ones.

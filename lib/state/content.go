@@ -75,7 +75,7 @@ var contents = [...]content{
 	{table: "standby", carried: "id node recipient"},
 	{table: "op", local: "op digest at", why: "what was done on this server"},
 	{table: "balancing", carried: "id engine external stopped"},
-	{table: "vip", carried: "addr added_at"},
+	{table: "vip", carried: "addr added_at publish"},
 	{table: "policy", carried: "vip port policy"},
 	{table: "drain", carried: "server service since who"},
 	{table: "silence", carried: "server until who reason"},

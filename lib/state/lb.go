@@ -30,8 +30,8 @@ func (t *tx) storedBalancing() (setup lb.Setup, err error) {
 	}
 	setup.VIPs, err = all(t, func(v *lb.VIP) []any {
 		addr := into[string](func(text string) error { return v.Addr.UnmarshalText([]byte(text)) }) // asAddr ignores errors
-		return []any{addr, asTime(&v.AddedAt)}
-	}, `SELECT addr, added_at FROM vip`)
+		return []any{addr, asTime(&v.AddedAt), &v.Publish}
+	}, `SELECT addr, added_at, publish FROM vip`)
 	if err != nil {
 		return setup, err
 	}
@@ -126,7 +126,9 @@ func (t *tx) saveBalancing(setup lb.Setup) error {
 		return err
 	}
 	for _, vip := range setup.VIPs {
-		if err := t.exec(`INSERT INTO vip (addr, added_at) VALUES (?, ?)`, vip.Addr.String(), millis(vip.AddedAt)); err != nil {
+		err := t.exec(`INSERT INTO vip (addr, added_at, publish) VALUES (?, ?, ?)`,
+			vip.Addr.String(), millis(vip.AddedAt), string(vip.Publish))
+		if err != nil {
 			return err
 		}
 	}

@@ -1,4 +1,4 @@
--- Schema 42, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 43, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -620,7 +620,8 @@ CREATE TABLE verification (
 
 CREATE TABLE vip (
     addr TEXT PRIMARY KEY,
-    added_at INTEGER NOT NULL
+    added_at INTEGER NOT NULL,
+    publish TEXT NOT NULL DEFAULT 'kept'
 ) STRICT, WITHOUT ROWID;
 
 CREATE TABLE void (
