@@ -36,12 +36,20 @@ func (t *tx) storedBalancing() (setup lb.Setup, err error) {
 		return setup, err
 	}
 	slices.SortFunc(setup.VIPs, func(a, b lb.VIP) int { return a.Addr.Compare(b.Addr) })
-	if setup.Policies, err = all(t, object[lb.Policy], `SELECT policy FROM policy`); err != nil {
-		return setup, err
+	err = t.readPools(&setup)
+	return setup, err
+}
+
+// readPools fills in the policies and drains of a setup. Migration 39 calls it and savePools, so neither may use a
+// later column.
+func (t *tx) readPools(setup *lb.Setup) (err error) {
+	setup.Policies, err = all(t, object[lb.Policy], `SELECT policy FROM policy`)
+	if err != nil {
+		return err
 	}
 	slices.SortFunc(setup.Policies, func(a, b lb.Policy) int { return a.Key().Compare(b.Key()) })
 	setup.Drains, err = t.drains()
-	return setup, err
+	return err
 }
 
 func (t *tx) drains() ([]lb.Drain, error) {
@@ -113,8 +121,6 @@ func (t *tx) saveBalancing(setup lb.Setup) error {
 	err := t.execAll([]string{
 		`DELETE FROM policy`, // before the virtual IPs that they refer to
 		`DELETE FROM vip`,
-		`DELETE FROM drain`,
-		`UPDATE turn SET drained = 0 WHERE drained = 1`,
 	})
 	if err != nil {
 		return err
@@ -131,6 +137,15 @@ func (t *tx) saveBalancing(setup lb.Setup) error {
 		if err != nil {
 			return err
 		}
+	}
+	return t.savePools(setup)
+}
+
+// savePools replaces the policies and drains.
+func (t *tx) savePools(setup lb.Setup) error {
+	err := t.execAll([]string{`DELETE FROM policy`, `DELETE FROM drain`, `UPDATE turn SET drained = 0 WHERE drained = 1`})
+	if err != nil {
+		return err
 	}
 	for i := range setup.Policies {
 		policy := &setup.Policies[i]

@@ -125,7 +125,8 @@ func (t *tx) repairPolicies() error {
 		}
 	}
 
-	stored, err := t.storedBalancing()
+	var stored lb.Setup
+	err = t.readPools(&stored)
 	if err != nil || len(stored.Policies) == 0 {
 		return err
 	}
@@ -134,7 +135,7 @@ func (t *tx) repairPolicies() error {
 			renameServer(stored.Policies, old, server)
 		}
 	}
-	return t.saveBalancing(stored.ForManager(id.NodeID).ForStorage(id.NodeID, stored))
+	return t.savePools(stored.ForManager(id.NodeID).ForStorage(id.NodeID, stored))
 }
 
 // renameServer replaces a server's ID in the weights and members of policies. A weight under the new ID is kept.
