@@ -256,8 +256,7 @@ func (a *admission) checkUnique(token *Token, others []Node) error {
 			return Refuse(RefusedChecks, fmt.Sprintf("delete the old node on the manager: iwx-node delete %s", n.Name),
 				"this server is node %s or has the same name, and that node has not left the cluster yet", n.Name)
 		case sameMachine && n.Name != token.Name:
-			return Refuse(RefusedChecks, "if this server is a clone, give it a new machine ID: rm /etc/machine-id && systemd-machine-id-setup && reboot",
-				"this server has already joined as %s", n.Name)
+			return Refuse(RefusedChecks, join.CloneRemedy, "this server has already joined as %s", n.Name)
 		case sameMachine:
 			return Refuse(RefusedChecks, rejoin, "this server has already joined as %s", n.Name)
 		}

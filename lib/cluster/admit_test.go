@@ -269,7 +269,7 @@ func TestJoinTaken(t *testing.T) {
 		copied.req.Facts.MachineID, copied.req.Ignore = first.req.Facts.MachineID, all
 		_, err := l.ask(copied, l.invite("web2", nil))
 		refused(t, err, cluster.RefusedChecks, "this server has already joined as web1",
-			"if this server is a clone, give it a new machine ID: rm /etc/machine-id && systemd-machine-id-setup && reboot")
+			"if this server is a clone, give it a new machine ID: rm -f /var/lib/dbus/machine-id && systemd-id128 new >/etc/machine-id && reboot")
 
 		second := l.server()
 		second.req.Ignore = all

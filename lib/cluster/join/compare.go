@@ -140,21 +140,25 @@ func compareClock(skew time.Duration) prereq.Check {
 	return fail(name, prereq.SyncClocks, "the node's clock is %.0f s %s the manager's", seconds, direction)
 }
 
+// CloneRemedy is the hint for a server with the machine ID of another. It writes a random ID itself, because
+// systemd-machine-id-setup(1) would bring back the old one from D-Bus, from /run/machine-id or from the virtual machine.
+const CloneRemedy = "if this server is a clone, give it a new machine ID: " +
+	"rm -f /var/lib/dbus/machine-id && systemd-id128 new >/etc/machine-id && reboot"
+
 // compareMachineID refuses a candidate with the machine-id of the manager, or of a member with another name.
 // It is probably a copy of that server.
 func compareMachineID(m ManagerInfo, c Candidate, members []Member) prereq.Check {
 	const name = prereq.NameMachineID
-	const remedy = "if this server is a clone, give it a new machine ID: rm /etc/machine-id && systemd-machine-id-setup && reboot"
 	id := c.Facts.MachineID
 	if id == "" {
 		return fail(name, "systemd-machine-id-setup", "the node has no machine-id")
 	}
 	if id == m.Facts.MachineID {
-		return fail(name, remedy, "the node has the same machine-id as the manager")
+		return fail(name, CloneRemedy, "the node has the same machine-id as the manager")
 	}
 	for _, other := range members {
 		if other.MachineID == id && other.Name != c.Name {
-			return fail(name, remedy+"; if it was renamed, run on the manager: iwx-node delete "+other.Name,
+			return fail(name, CloneRemedy+"; if it was renamed, run on the manager: iwx-node delete "+other.Name,
 				"the node has already joined as %s", other.Name)
 		}
 	}

@@ -104,7 +104,7 @@ func TestCompare(t *testing.T) {
 		{"other major", func(_ *ManagerInfo, c *Candidate) { c.Version = "1.4.0" }, "version", prereq.Fail, "1.4.0", "install"},
 		{"no number", func(_ *ManagerInfo, c *Candidate) { c.Version = "dev" }, "version", prereq.Fail, "dev", "install"},
 		{"no number on both", func(m *ManagerInfo, c *Candidate) { m.Version, c.Version = "dev", "dev" }, "version", prereq.OK, "dev", ""},
-		{"manager's machine-id", func(m *ManagerInfo, c *Candidate) { c.Facts.MachineID = m.Facts.MachineID }, "machine-id", prereq.Fail, "the same machine-id as the manager", "systemd-machine-id-setup"},
+		{"manager's machine-id", func(m *ManagerInfo, c *Candidate) { c.Facts.MachineID = m.Facts.MachineID }, "machine-id", prereq.Fail, "the same machine-id as the manager", "systemd-id128 new"},
 		{"member's machine-id", func(_ *ManagerInfo, c *Candidate) { c.Facts.MachineID = id("c") }, "machine-id", prereq.Fail, "already joined as web1", "iwx-node delete web1"},
 		{"no machine-id", func(_ *ManagerInfo, c *Candidate) { c.Facts.MachineID = "" }, "machine-id", prereq.Fail, "no machine-id", "systemd-machine-id-setup"},
 		{"joins again", func(_ *ManagerInfo, c *Candidate) { c.Name, c.Facts.MachineID = "web1", id("c") }, "machine-id", prereq.OK, "", ""},
