@@ -311,7 +311,10 @@ func (c *Checker) applyResult(w *watchedTarget, o finishedProbe) {
 		return
 	}
 	level := slog.LevelInfo
-	if after.State == Down {
+	switch {
+	case before.State == after.State: // The probes of a dead host alternate between hard and soft failures.
+		level = slog.LevelDebug
+	case after.State == Down:
 		level = slog.LevelWarn
 	}
 	c.Log.Log(context.Background(), level, "service is "+string(after.State), "name", t.Name, "addr", t.Addr, "reason", after.Last.Reason)

@@ -23,7 +23,7 @@ type Verdict struct {
 	State  State     `json:"state"`
 	Since  time.Time `json:"since"`
 	Last   Result    `json:"last"`           // of the last probe
-	Hard   bool      `json:"hard,omitempty"` // Down: after a hard failure, so that no rule may keep the target in
+	Hard   bool      `json:"hard,omitempty"` // Down: its latest failure was hard, so that no rule may keep the target in
 	New    bool      `json:"new,omitempty"`  // Down: it has not worked yet
 	Fails  int       `json:"fails,omitempty"`
 	Passes int       `json:"wins,omitempty"`
@@ -64,6 +64,7 @@ func (v Verdict) WeightPercent(slow time.Duration, now time.Time) int {
 // Step returns the verdict after one more result:
 //
 //   - a hard failure takes the target out at once, and so do Fall soft ones in a row;
+//   - while it is out, its latest failure decides whether that is hard;
 //   - Rise good answers in a row bring it back, with a slow start;
 //   - the first good answer ever counts at once and without a slow start: when the checker
 //     restarts, the services already have their traffic;
@@ -107,7 +108,7 @@ func (v Verdict) Step(c Check, r Result, now time.Time) Verdict {
 	v.Passes = 0
 	v.Fails = min(v.Fails+1, c.Fall)
 	if v.State == Down {
-		v.Hard = v.Hard || hard
+		v.Hard = hard
 		return v
 	}
 	if !hard && v.Fails < c.Fall {

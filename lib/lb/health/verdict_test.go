@@ -79,6 +79,7 @@ func TestStep(t *testing.T) {
 		{"silence in the slow start", "RGGGSS", "DDDSSD"},
 		{"out again within a minute: 5 s", "RGGGRGGGGGG", "DDDSDDDDDSS"},
 		{"out again later: no wait", "RGGGmRGGG", "DDDSDDDS"},
+		{"a soft failure does not shorten the wait", "RGGGRXGGGGG", "DDDSDDDDDSS"},
 		{"and again: 10 s", "RGGGRGGGGGRGGGGGGGGGG", "DDDSDDDDDSDDDDDDDDDDS"},
 	} {
 		if _, states := story(Verdict{}, Defaults(HTTP), tt.words); states != tt.states {
@@ -87,9 +88,11 @@ func TestStep(t *testing.T) {
 	}
 }
 
-func TestStepHardStaysUntilItIsBack(t *testing.T) {
+func TestStepHardFollowsTheLatestFailure(t *testing.T) {
 	c := Defaults(HTTP)
-	for words, hard := range map[string]bool{"R": true, "GSS": false, "GSSR": true, "RS": true, "RGG": true, "RGGG": false, "RGGGSS": false} {
+	for words, hard := range map[string]bool{
+		"R": true, "GSS": false, "GSSR": true, "RS": false, "XXRX": false, "RXR": true, "RGG": true, "RGGG": false, "RGGGSS": false,
+	} {
 		if v, _ := story(Verdict{}, c, words); v.Hard != hard {
 			t.Errorf("%s: hard is %t", words, v.Hard)
 		}
