@@ -35,6 +35,8 @@
 //	stored ROOT FILE     put sites and mail addresses into the state alone, likewise; see cluster.go
 //	balance ROOT         start iwx-lb daemon there, and wait until it runs; for the commands
 //	                     end and signal, its name is ROOT/lb
+//	balance-with ROOT...  balance with iwx's HAProxy or an exported one, as $ENGINE says; see engine.go
+//	in-pool PORT SERVER  wait until that balancer counts a server as healthy
 //	cache ROOT           start the page cache there likewise; its name is ROOT/cache
 //	serve ADDR NAME      start a web server at ADDR that answers with NAME; ! serve ADDR ends it
 //	exec visit ADDR [N]  send N requests, and print how many each server answered

@@ -18,16 +18,23 @@ import (
 var update = flag.Bool("update", false, "write golden outputs into the scripts")
 
 // Run runs the scripts in the current directory, as parallel subtests.
-func Run(t *testing.T) {
+func Run(t *testing.T) { runScripts(t, ".", nil, nil) }
+
+// RunFiles is like Run for some scripts. They get more variables, each as NAME=VALUE.
+func RunFiles(t *testing.T, files []string, variables ...string) { runScripts(t, "", files, variables) }
+
+func runScripts(t *testing.T, dir string, files, variables []string) {
 	t.Parallel()
 	buildPebble := pebbleBuilder()
 	testscript.Run(t, testscript.Params{
-		Dir:                ".",
+		Dir:                dir,
+		Files:              files,
 		UpdateScripts:      *update,
 		RequireUniqueNames: true,
 		Setup: func(env *testscript.Env) error {
 			// testscript leaves the scripts' parent directory behind if -run selects only some of them.
 			t.Cleanup(func() { os.Remove(filepath.Dir(env.WorkDir)) })
+			env.Vars = append(env.Vars, variables...)
 			return setup(env)
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
@@ -66,6 +73,8 @@ func Run(t *testing.T) {
 			"named":     named,
 			"authority": authority,
 
+			"balance-with":    balanceWith,
+			"in-pool":         inPool,
 			"suggest-renewal": suggestRenewal,
 			"internet":        internet,
 			"formerimap":      formerIMAP,

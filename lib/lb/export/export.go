@@ -122,7 +122,8 @@ func (p *Plan) service(report *lb.ServiceReport) virtualService {
 		func(m lb.MemberReport) bool { return !m.Draining && !m.Spare && m.Verdict.State != health.Down },
 		func(m lb.MemberReport) bool { return !m.Draining },
 	} {
-		if i := slices.IndexFunc(report.Members, func(m lb.MemberReport) bool { return m.Addr.IsValid() && suits(m) }); i >= 0 {
+		isPrimary := func(m lb.MemberReport) bool { return m.Addr.IsValid() && policy.Weight(m.Server) > 0 && suits(m) }
+		if i := slices.IndexFunc(report.Members, isPrimary); i >= 0 {
 			primary = i
 			break
 		}
