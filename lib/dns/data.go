@@ -116,6 +116,8 @@ func parseArguments(zone, kind string, words []string) (string, error) {
 	}
 	if values == nil {
 		values, err = valuesOf(kind, fieldsOf(kind), words)
+	} else {
+		values = splitLong(values)
 	}
 	if err == nil {
 		err = checkForm(kind, strings.Join(values, " "))
@@ -366,6 +368,18 @@ func valuesOf(kind string, fields []field, words []string) ([]string, error) {
 func chunks(text string) (list []string) {
 	for part := range slices.Chunk([]byte(text), longest) {
 		list = append(list, string(part))
+	}
+	return list
+}
+
+// splitLong cuts those strings of a TXT record that are longer than DNS allows, as providers show DKIM keys.
+func splitLong(texts []string) (list []string) {
+	for _, text := range texts {
+		if len(text) <= longest { // It may be empty.
+			list = append(list, text)
+			continue
+		}
+		list = append(list, chunks(text)...)
 	}
 	return list
 }
