@@ -55,16 +55,17 @@ func (w webTLS) String() string { return w.Name }
 
 // differs also returns true if a virtual host has changed: put has to compare the ports again.
 func (w webTLS) differs(_ context.Context, spec siteitem.ClientAddress) (bool, error) {
-	c, idle := w.Proxied(spec.Listen, spec.Balancers), w.Unproxied()
-	same := w.Difference(c.Domain, c.Text) == "" || w.Difference(idle.Domain, idle.Text) == ""
-	return !same || w.ChangedSinceCovered(), nil
+	return !w.HasPlanned(spec.Listen, spec.Balancers) || w.ChangedSinceCovered(), nil
 }
 
 // put has the web server accept the PROXY protocol for HTTPS at spec.Listen, if it serves anything at port
 // 443. If a virtual host of port 443 is missing at that port, clients would get another site there: then put
 // removes the listener, and fails.
 func (w webTLS) put(ctx context.Context, spec siteitem.ClientAddress) (changed bool, err error) {
-	servesTLS, err := w.CheckTLSHostsAt(ctx, spec.Listen.Port())
+	c, err := w.PlanProxied(ctx, spec.Listen, spec.Balancers)
+	if err != nil && w.keepsListener(ctx, spec) {
+		return false, nil
+	}
 	if err != nil {
 		changed = w.HasProxied()
 		if w.drop(ctx) != nil { // the configuration is broken: keep what runs
@@ -72,20 +73,26 @@ func (w webTLS) put(ctx context.Context, spec siteitem.ClientAddress) (changed b
 		}
 		return changed, err
 	}
-	c := w.Unproxied()
-	if servesTLS {
-		c = w.Proxied(spec.Listen, spec.Balancers)
-		if !w.HasProxied() && !w.IsSpare(ctx) { // for a spare one, the running web server has the port
-			err = checkVacant(ctx, spec.Listen, 0) // no process may have the port
-		}
+	// For a spare server, the running one has the port.
+	if c.Text != w.Unproxied().Text && !w.HasProxied() && !w.IsSpare(ctx) {
+		err = checkVacant(ctx, spec.Listen, 0) // no process may have the port
 	}
 	if changed = w.Difference(c.Domain, c.Text) != ""; err == nil {
 		err = w.Put(ctx, []vhost.Change{c})
+	}
+	if err != nil && w.keepsListener(ctx, spec) {
+		return false, nil
 	}
 	if err != nil {
 		return false, err
 	}
 	return changed, w.RecordCovered()
+}
+
+// keepsListener reports whether the server has the listener for spec, and rejects its present files. It then keeps
+// running with the old ones, so the balancer must keep using the listener. vhost.Review reports the rejection.
+func (w webTLS) keepsListener(ctx context.Context, spec siteitem.ClientAddress) bool {
+	return w.HasProxied() && w.HasPlanned(spec.Listen, spec.Balancers) && w.TestConfig(ctx) != nil
 }
 
 func (w webTLS) drop(ctx context.Context) error {

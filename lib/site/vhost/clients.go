@@ -1,7 +1,6 @@
 package vhost
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,12 +8,9 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
-	"iwx/lib/site/webconf"
-	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
@@ -80,20 +76,31 @@ func Addresses(list []netip.Prefix) []string {
 const proxiedFile = "proxied"
 
 // Proxied returns the change with which the server also serves its sites of port 443 at addr, where it
-// accepts the PROXY protocol from the balancers alone. CheckTLSHostsAt checks that all virtual hosts are there. If
+// accepts the PROXY protocol from the balancers alone. PlanProxied checks that all virtual hosts are there. If
 // addr is not valid, the change removes the file.
 //
 // In Apache, one virtual host sets the protocol for the whole port. It comes last, so that it never answers.
 // Its exceptions are all addresses but the balancers': Apache serves those as ordinary clients
 // (mod_remoteip).
 func (s *Server) Proxied(addr netip.AddrPort, balancers []netip.Prefix) Change {
+	return s.proxied(addr, balancers, likeness{})
+}
+
+// proxied is Proxied with what the server blocks of nginx need in addition.
+func (s *Server) proxied(addr netip.AddrPort, balancers []netip.Prefix, like likeness) Change {
 	switch {
 	case !addr.IsValid():
 		return Change{Domain: proxiedFile}
 	case s.Syntax == "nginx":
 		_, http2 := s.http2()
-		return Change{Domain: proxiedFile, Text: clientsNotice + fmt.Sprintf("listen %s ssl%s proxy_protocol;\n", addr, http2) +
-			eachNetwork(realIPFrom, balancers) + "real_ip_header proxy_protocol;\n"}
+		if like.http2 {
+			http2 = " http2"
+		}
+		text := fmt.Sprintf("listen %s ssl%s proxy_protocol;\n", addr, http2) + eachNetwork(realIPFrom, balancers) + "real_ip_header proxy_protocol;\n"
+		if like.hidePort {
+			text += "port_in_redirect off;\n"
+		}
+		return Change{Domain: proxiedFile, Text: clientsNotice + text}
 	}
 	return Change{Domain: proxiedFile, Text: clientsNotice + s.remoteIP() + fmt.Sprintf(`Listen %s
 <VirtualHost *:%d>
@@ -126,30 +133,6 @@ func allBut(list []netip.Prefix) (rest []netip.Prefix) {
 	return rest
 }
 
-// CheckTLSHostsAt fails unless each virtual host at port 443 is also at port, so that clients find the same sites at
-// both. Those of iwx are. servesTLS is false if there is no virtual host at port 443. The unused one that
-// comes with the package is ignored.
-func (s *Server) CheckTLSHostsAt(ctx context.Context, port uint16) (servesTLS bool, err error) {
-	args, parse, hint := []string{"-t", "-D", "DUMP_VHOSTS"}, apachePorts, fmt.Sprintf("write <VirtualHost *:443 *:%d> there", port)
-	if s.Syntax == "nginx" {
-		args, parse, hint = []string{"-T", "-q"}, webconf.NginxPorts, "add this to that server block: include conf.d/iwx-*.listen;"
-	}
-	out, err := s.queryConfig(ctx, "", args...)
-	if err != nil {
-		return false, err
-	}
-	secure, lacking, err := parse(out, port)
-	if stock := s.stock(); stock != "" {
-		found := len(lacking)
-		lacking = slices.DeleteFunc(lacking, func(host string) bool { return strings.Contains(host, "("+stock+":") })
-		secure -= found - len(lacking)
-	}
-	if err == nil && len(lacking) > 0 {
-		err = fault.Hint(fault.New(fault.Failed, "%s: %s listens on port 443 but not on port %d", s.Name, lacking[0], port), "%s", hint)
-	}
-	return secure > 0, err
-}
-
 // stock returns the file of the package's virtual host at port 443, "" if there is none or it serves a site.
 func (s *Server) stock() string {
 	path := s.belowRoot(s.family.Stock)
@@ -160,30 +143,7 @@ func (s *Server) stock() string {
 	return path
 }
 
-// apachePorts parses the list of virtual hosts that httpd -S prints. It returns the number of those at port
-// 443, and those of them that are not also at port.
-func apachePorts(list string, port uint16) (secure int, lacking []string, err error) {
-	hosts := map[string][]string{} // by port: "name (file:line)"
-	current := ""
-	for line := range strings.Lines(list) {
-		// A line without indentation begins an address, "*:443". It has its only virtual host, or indented
-		// lines follow: "port 443 namevhost NAME (FILE:LINE)".
-		fields := strings.Fields(line)
-		switch {
-		case len(fields) >= 3 && fields[0] == "port" && fields[2] == "namevhost":
-			hosts[current] = append(hosts[current], strings.Join(fields[3:], " "))
-		case len(fields) >= 3 && !strings.HasPrefix(line, " ") && strings.Contains(fields[0], ":"):
-			current = fields[0][strings.LastIndex(fields[0], ":")+1:]
-			if strings.HasPrefix(fields[2], "(") { // the only one there
-				hosts[current] = append(hosts[current], strings.Join(fields[1:], " "))
-			}
-		}
-	}
-	lacking = lists.Filter(hosts["443"], func(host string) bool { return !slices.Contains(hosts[fmt.Sprint(port)], host) })
-	return len(hosts["443"]), lacking, nil
-}
-
-// RecordCovered records that CheckTLSHostsAt has succeeded for the current virtual hosts. The file of Proxied gets
+// RecordCovered records that PlanProxied has succeeded for the current virtual hosts. The file of Proxied gets
 // the time of the newest one.
 func (s *Server) RecordCovered() error {
 	newest, err := s.lastChange()

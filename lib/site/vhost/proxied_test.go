@@ -40,19 +40,19 @@ func TestAllBut(t *testing.T) {
 // TestProxied: on real servers, sites of iwx are at the separate port, and one made by hand is
 // reported. The server's own test passes in both cases.
 func TestProxied(t *testing.T) {
-	at := netip.MustParseAddrPort("127.0.0.1:10443")
+	at, from := netip.MustParseAddrPort("127.0.0.2:10443"), prefixes("192.0.2.10/32", "2001:db8::10/128")
 	for name, s := range installed(t) {
 		t.Run(name, func(t *testing.T) {
-			if some, err := s.CheckTLSHostsAt(t.Context(), 10443); some || err != nil {
-				t.Fatalf("without sites: %v, %v", some, err)
+			if c, err := s.PlanProxied(t.Context(), at, from); c.Text != s.Unproxied().Text || err != nil {
+				t.Fatalf("without sites: %v, %v", c, err)
 			}
 			one := secure(t, s)
-			c := s.Proxied(at, prefixes("192.0.2.10/32", "2001:db8::10/128"))
+			c := s.Proxied(at, from)
 			if err := s.Put(t.Context(), []Change{c, {Domain: one.Domain, Text: render(t, s, one)}}); err != nil {
 				t.Fatal(err)
 			}
-			if some, err := s.CheckTLSHostsAt(t.Context(), 10443); !some || err != nil {
-				t.Fatalf("a site of iwx: %v, %v", some, err)
+			if planned, err := s.PlanProxied(t.Context(), at, from); planned.Text != c.Text || err != nil {
+				t.Fatalf("a site of iwx: %v, %v", planned, err)
 			}
 			ahead := time.Now().Add(2 * time.Hour) // as the clock was then
 			if err := os.Chtimes(s.File(one.Domain), ahead, ahead); err != nil {
@@ -67,7 +67,7 @@ func TestProxied(t *testing.T) {
 			}
 			by := filepath.Join(s.belowRoot(s.sites), "hand.conf")
 			write(t, by, strings.ReplaceAll(hand, "CERT", filepath.Join(s.Root, "cert.pem")))
-			if _, err := s.CheckTLSHostsAt(t.Context(), 10443); err == nil || !strings.Contains(err.Error(), "shop.example") || !strings.Contains(err.Error(), "listens on port 443 but not on port 10443") {
+			if _, err := s.PlanProxied(t.Context(), at, from); err == nil || !strings.Contains(err.Error(), "shop.example") || !strings.Contains(err.Error(), "listens on port 443 but not on port 10443") {
 				t.Errorf("one by hand: %v", err)
 			}
 			if !s.ChangedSinceCovered() {

@@ -72,6 +72,9 @@ type config struct {
 	ours    func(file string) bool                       // files to ignore
 	site    string                                       // file of a new site, "" for none
 	passed  bool                                         // the place of that file has been read
+
+	fileLimit int
+	included  map[string][]directive // by pattern; nil unless includes are kept, see includeOnce
 }
 
 // syntaxError is an error in a line.
@@ -87,7 +90,7 @@ func (e *syntaxError) Error() string { return e.what }
 func newConfig(from Source) *config {
 	c := &config{
 		base: from.Base, defined: map[string]string{}, modules: map[string]bool{}, listed: map[string]bool{},
-		ours: from.Ours, site: from.Site,
+		ours: from.Ours, site: from.Site, fileLimit: maxFiles,
 	}
 	if from.Syntax == "nginx" {
 		c.parse, c.expand = parseNginx, func(*config, *directive) bool { return false }
@@ -100,7 +103,7 @@ func newConfig(from Source) *config {
 // read parses a configuration file, and returns its directives, with includes and macros resolved. depth is
 // the number of includes that led to it.
 func (c *config) read(path string, depth int) ([]directive, error) {
-	if c.files++; c.files > maxFiles || depth > maxNested {
+	if c.files++; c.files > c.fileLimit || depth > maxNested {
 		return nil, fault.New(fault.Failed, "%s: too many includes, or they are nested too deeply", path)
 	}
 	f, err := os.Open(path)
@@ -132,6 +135,8 @@ func (c *config) resolve(list []directive, path string, depth int) (resolved []d
 		isCondition := c.expand(c, &d)
 		replacement := []directive{d}
 		switch {
+		case d.name == "include" && c.included != nil:
+			replacement, err = c.includeOnce(d, depth)
 		case d.name == "include" || d.name == "includeoptional":
 			replacement, err = c.include(d, depth)
 		case d.name == "use" && c.macros != nil:

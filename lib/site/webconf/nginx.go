@@ -1,8 +1,6 @@
 package webconf
 
 import (
-	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -374,29 +372,6 @@ func (s *Served) lostNginx(f *Website, successor []directive) (list []string) {
 		}
 	}
 	return list
-}
-
-// NginxPorts parses the output of nginx -T. It returns the number of server blocks at port 443, and the
-// names of those among them that neither listen at port nor include the file of iwx that adds it.
-func NginxPorts(text string, port uint16) (secure int, lacking []string, err error) {
-	list, err := parseNginx(text)
-	for _, server := range allServers(list) {
-		has := func(name, suffix string) bool {
-			return slices.ContainsFunc(directivesNamed(server.body, name), func(d directive) bool { return strings.HasSuffix(":"+d.firstArg(), suffix) })
-		}
-		if !has("listen", ":443") {
-			continue
-		}
-		secure++
-		if !has("listen", fmt.Sprint(":", port)) && !has("include", "conf.d/iwx-*.listen") {
-			name := ""
-			for _, d := range directivesNamed(server.body, "server_name") {
-				name = cmp.Or(name, d.firstArg())
-			}
-			lacking = append(lacking, "server "+name)
-		}
-	}
-	return secure, lacking, err
 }
 
 func allServers(list []directive) (servers []directive) {
