@@ -176,6 +176,11 @@ func (b *bounds) status(s *Status) {
 	b.names("version or mode", s.Version, s.Mode)
 	b.names("web server", s.SilentWeb.Name)
 	b.texts(&s.SilentWeb.Why)
+	b.length("faults of virtual hosts", len(s.BlockFaults), site.MaxBlockFaults)
+	for i := range s.BlockFaults {
+		f := &s.BlockFaults[i]
+		b.texts(&f.Block, &f.State, &f.Detail, &f.Change)
+	}
 	b.numbers("entry or epoch", s.Epoch, s.Done, s.Head, s.Running, s.WaitsAt, s.RetrySeen)
 	b.times("the running entry", s.RunningSince)
 	s.Beyond = 0 // only the manager sets it

@@ -81,6 +81,8 @@ type Status struct {
 	OpenProxy  bool             `json:"open_proxy,omitempty"`  // see mailserver.ProxyIsOpen
 	SilentWeb  site.SilentWeb   `json:"silent_web,omitzero"`   // its web server, while that does not answer
 
+	BlockFaults []site.BlockFault `json:"block_faults,omitempty"` // its virtual hosts that behave differently behind the balancer
+
 	Cache site.CacheCounts `json:"cache,omitzero"` // since its page cache started
 
 	SiteFormat int  `json:"site_format,omitempty"` // site.Format of its version; 0 from an earlier one

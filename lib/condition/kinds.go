@@ -39,6 +39,9 @@ const (
 	KindPool      = "pool"       // a policy, or one server in its pool
 	KindPath      = "path"       // whether the network carries direct routing
 	KindSelfTest  = "self-test"  // a server cannot serve iwx's test page
+
+	KindClientAddress = "client address" // all visitors of a service appear as the balancer
+	KindVirtualHost   = "virtual host"   // it behaves differently behind the balancer
 )
 
 // Sites.

@@ -23,3 +23,20 @@ func webConditions(web site.SilentWeb) []condition.Condition {
 		Hint: "check its error log, then run on {node}: systemctl restart " + web.Name,
 	}}
 }
+
+// BlockFaults returns what the daemon has noted about this server's virtual hosts behind the balancer.
+func BlockFaults(paths host.Paths) (list []site.BlockFault) {
+	_ = atomicfile.ReadJSON(paths.BlockFaults, &list) // The file usually does not exist.
+	return list
+}
+
+// blockConditions returns a warning for each virtual host that behaves differently behind the balancer.
+func blockConditions(faults []site.BlockFault) (list []condition.Condition) {
+	for _, f := range faults {
+		list = append(list, condition.Condition{
+			Kind: condition.KindVirtualHost, Item: f.Block, State: f.State, Severity: condition.Warning, Detail: f.Detail,
+			Hint: "on {nodes}, " + f.Block + ": " + f.Change,
+		})
+	}
+	return list
+}

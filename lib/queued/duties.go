@@ -43,6 +43,12 @@ func (d *daemonBase) watchWeb(changed func()) daemon.Member {
 	return d.periodic("web server", daemon.Every(time.Second).OnError(time.Minute), web.Check, "cannot check the web server")
 }
 
+// watchBlocks returns the duty that finds the virtual hosts that behave differently behind the balancer. changed may be nil.
+func (d *daemonBase) watchBlocks(changed func()) daemon.Member {
+	blocks := &upkeep.BlockWatcher{Server: d.Server, Log: d.log, Keeper: d.keeper, Changed: changed}
+	return d.periodic("virtual hosts", daemon.Every(time.Second).OnError(time.Minute), blocks.Check, "cannot check the virtual hosts")
+}
+
 // duties returns what the manager runs.
 func (m *managerDaemon) duties() []daemon.Member {
 	s, log, known, switching := m.Server, m.log, m.profiles.Last, m.role.Switching
@@ -90,6 +96,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 		duty("alerts", status.ManagerAlerter(s, log, m.rules.Members, switching).Run),
 		duty("self-test", m.selfTest.Run),
 		m.watchWeb(nil),
+		m.watchBlocks(nil),
 		m.periodic("self-test page", daemon.Every(time.Second), page.Update, "cannot set up the self-test"),
 		duty("readiness", (&balancer.Readiness{Server: s, Log: log, Keeper: m.keeper, Mounts: m.mounts.Health}).Run),
 	}, m.commonDuties()...)
@@ -108,6 +115,7 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		duty("mounts", n.mounts.Run),
 		duty("self-test", n.selfTest.Run),
 		n.watchWeb(n.replayer.WakeReporter),
+		n.watchBlocks(n.replayer.WakeReporter),
 		duty("pulse", n.pulse.Run),
 		duty("sites", n.sites.Run),
 		duty("readiness", (&balancer.Readiness{Server: s, Log: log, Keeper: n.keeper, Mounts: n.mounts.Health, HasBaseline: n.hasBaseline}).Run),

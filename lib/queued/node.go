@@ -161,7 +161,7 @@ func (n *nodeDaemon) extend(s *cluster.Status) {
 	s.Channel, s.Checks = n.serving, n.serving
 	s.Mirror, s.Full, s.Failover = n.copier.Status(), n.FullDisks(), n.sentry.Report()
 	s.Reboot, s.OpenProxy = maintenance.Report(n.Paths), mailserver.ProxyIsOpen(n.Root)
-	s.SilentWeb = nodestatus.SilentWeb(n.Paths)
+	s.SilentWeb, s.BlockFaults = nodestatus.SilentWeb(n.Paths), nodestatus.BlockFaults(n.Paths)
 	if count := n.panics.Count(); count.Panics > 0 {
 		s.Panics = &count
 	}

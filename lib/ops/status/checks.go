@@ -53,6 +53,7 @@ func (r *inspection) managerChecks() []check {
 		infallible(r.reportBaseline),
 		r.ask(sitehost.CronConditions),
 		r.reportNetwork,
+		infallible(r.reportClientAddresses),
 		infallible(r.reportMetrics),
 		r.reportFailover,
 		r.ask(nodestatus.OfManager),

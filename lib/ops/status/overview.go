@@ -116,6 +116,9 @@ func (o *overview) balancing() (human.Mark, error) {
 	limited, cancel := fault.WithTimeout(o.ctx, askLimit, "asking the load balancer")
 	defer cancel()
 	list, err := balancer.Conditions(limited, o.Server)
+	list = append(list, lists.Filter(o.conditions, func(c condition.Condition) bool {
+		return c.Kind == condition.KindClientAddress || c.Kind == condition.KindVirtualHost
+	})...)
 	vips := lists.Map(setup.Addrs(), netip.Addr.String)
 	return withWorst(human.Count(len(setup.Policies), "service", "services")+" at "+human.JoinAtMost(vips, 2), list), fault.ExplainTimeout(limited, err)
 }

@@ -51,6 +51,7 @@ type Paths struct {
 	PathTests    string // the results of the last test of the visitors' paths
 	EngineOpen   string // exists until an administrator chooses an engine or starts balancing
 	SelfTest     string // the latest result of this server's self-test
+	BlockFaults  string // lists the virtual hosts that behave differently behind the balancer
 	WebSilent    string // says why, while the web server of the sites does not answer
 	SelfTestOut  string // the services that its self-test keeps it out of, for the health endpoint
 	NoDatabase   string // lists the new nodes for which the sites have no database accounts yet
@@ -130,6 +131,7 @@ func At(root string) Paths {
 		PathTests:    at("var/lib/iwx/paths.json"),
 		EngineOpen:   at("var/lib/iwx/engine-open"),
 		SelfTest:     at("run/iwx/self-test.json"),
+		BlockFaults:  at("run/iwx/virtual-hosts.json"),
 		WebSilent:    at("run/iwx/web-silent.json"),
 		SelfTestOut:  at("run/iwx/self-test-out.json"),
 		NoDatabase:   at("run/iwx/no-database"),
