@@ -61,6 +61,7 @@
 //	suggest-renewal ADDR SERVER DOMAIN  have it suggest to renew the certificate on SERVER
 //	exec ask ADDR URL [WANT]  request a page from the server at ADDR, and print status and text
 //	exec webcompare VERB ADDR HOST FILE  compare a site with a stock Apache; see its package
+//	exec lbcompare VERB ARG...  compare a web server's answers with those through a virtual IP; see its package
 //	exec cpmove [OPTION...] FILE  write a cPanel archive; -h lists the options
 //	exec roundtrip SEED...  export, import and roll back generated accounts
 //	exec sequence [FLAG...]  run random operations on accounts; see its package

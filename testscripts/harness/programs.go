@@ -29,6 +29,7 @@ import (
 	"iwx/lib/tool/sitetool"
 	"iwx/lib/tool/standbytool"
 	"iwx/testscripts/fixtures/cpmove"
+	"iwx/testscripts/property/lbcompare"
 	"iwx/testscripts/property/mailmodel"
 	"iwx/testscripts/property/roundtrip"
 	"iwx/testscripts/property/sequence"
@@ -71,6 +72,7 @@ func Main(m *testing.M) {
 	commands["sequence"] = func() { sequence.Main(os.Args[1:]) }
 	commands["mailmodel"] = func() { mailmodel.Main(os.Args[1:]) }
 	commands["webcompare"] = func() { os.Exit(webcompare.Main(os.Args[1:], os.Stderr)) }
+	commands["lbcompare"] = func() { os.Exit(lbcompare.Main(os.Args[1:], os.Stdout, os.Stderr)) }
 	commands["cpmove"] = func() { os.Exit(cpmove.Main(os.Args[1:], os.Stderr)) }
 	commands["cheapen-restic-key"] = func() {
 		if err := cheapenResticKey(os.Getenv("RESTIC_REPOSITORY"), os.Getenv("RESTIC_PASSWORD_FILE")); err != nil {
