@@ -191,13 +191,28 @@ func (n *Node) Diverged() bool {
 // restored: its state is that of the backup.
 func (n *Node) NotConnected() bool { return n.MaybeLostFrom > 0 && !n.Diverged() }
 
+// OwesRecords reports whether the node may have records that this manager lost and has not received. It also waits for
+// the node's report at that position, which says which of those entries the node has done.
+func (n *Node) OwesRecords() bool {
+	if n.Tail.Accepted || n.MaybeLostFrom == 0 && n.Tail.Head == 0 {
+		return false
+	}
+	return !n.Tail.Complete() || n.Status.Head < n.Tail.Head
+}
+
+// HasUnrecovered reports whether the node is known to have records that this manager waits for: those from
+// MaybeLostFrom to Tail.Head.
+func (n *Node) HasUnrecovered() bool {
+	return n.MaybeLostFrom > 0 && n.Tail.Head >= n.MaybeLostFrom && !n.Tail.Accepted
+}
+
 // MayHoldLostRecords reports whether the node has sent records that this manager lost, or is unreachable and may
 // have some. iwx-queue accept gives those records up.
 func (n *Node) MayHoldLostRecords() bool {
 	if n.Diverged() && n.Tail.First > 0 && !n.Tail.Accepted {
 		return true
 	}
-	return n.NotConnected() || n.MaybeLostFrom > 0 && n.QueueState() == StateUnreachable
+	return n.NotConnected() || n.HasUnrecovered() || n.MaybeLostFrom > 0 && n.QueueState() == StateUnreachable
 }
 
 // WentBack reports that a node had replayed the log up to entry From, and later only up to

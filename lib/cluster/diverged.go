@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"time"
@@ -15,8 +16,16 @@ import (
 type Tail struct {
 	First    uint64   `json:"first,omitempty"`    // the first record that the manager does not have
 	Last     Position `json:"last"`               // the last record sent
+	Head     uint64   `json:"head,omitempty"`     // the node's last record, as of its polls; 0 before the first one
 	Accepted bool     `json:"accepted,omitempty"` // an operator has given them up, also those that are still to be sent
 }
+
+// Complete reports whether the node has sent all records up to its head.
+func (t Tail) Complete() bool { return t.Head > 0 && t.Last.Seq == t.Head }
+
+// ErrOutdatedView is the store's error for a write that was derived from a view which a tool has outdated since, by
+// recovering records. The manager then reads the state again.
+var ErrOutdatedView = errors.New("records have been recovered in the meantime")
 
 // Epoch is an epoch of the log.
 type Epoch struct {
@@ -68,7 +77,9 @@ func (v *view) orderTail(n *Registration, from queue.Position, o *Orders) {
 // SyncState describes a node's position in relation to the manager's log.
 type SyncState struct {
 	Seen          time.Time
+	Epoch         uint64 // that of the log with which the position was compared; 0 if it does not matter
 	Received      uint64 // the last record that it has
+	HasTail       bool   // it has records that the manager wants to see, up to Received
 	Trouble       string // one of the words of Orders.Trouble; "" if the node follows this log
 	MaybeLostFrom uint64 // if diverged or rewound: the first record that this manager may have lost
 
@@ -84,6 +95,18 @@ type SyncState struct {
 // updateSyncState saves how the node's position relates to this log, at the first poll of its daemon and
 // after each change. The poll is answered only afterwards, so that the state knows of a diverged log first.
 func (m *Manager) updateSyncState(ctx context.Context, id string, p *presence, req *PollRequest) error {
+	err := m.compareWithView(ctx, id, p, req)
+	if !errors.Is(err, ErrOutdatedView) {
+		return err
+	}
+	if err := m.Refresh(ctx); err != nil {
+		return err
+	}
+	return m.compareWithView(ctx, id, p, req)
+}
+
+// compareWithView compares the node's position with the present view, and saves the result if it is new.
+func (m *Manager) compareWithView(ctx context.Context, id string, p *presence, req *PollRequest) error {
 	v := m.view.Load()
 	n, from := v.nodes[id], req.Position.Queue()
 	if n.Membership != Member {
@@ -98,12 +121,23 @@ func (m *Manager) updateSyncState(ctx context.Context, id string, p *presence, r
 		}
 	}
 	state.MaybeLostFrom = m.awaited(v, &n, from, state.Trouble, req.Sig)
-	changed, err := m.saveSyncState(ctx, id, p, fmt.Sprint(req.Instance, state.Trouble, state.MaybeLostFrom, state.SharesKey, state.Proves, state.Mail, state.MailRelay, state.SelfTests, state.FetchesKey), state)
+	state.Epoch = v.epoch
+	state.HasTail = (state.Trouble == TroubleDiverged || state.Trouble == TroubleRewound) && !v.withdrawn[from]
+	changed, err := m.saveSyncState(ctx, id, p, state.fingerprint(req.Instance), state)
 	if err != nil || !changed {
 		return err
 	}
 	p.noteSaved(state.Seen)
 	return m.Refresh(ctx)
+}
+
+// fingerprint identifies the sync state of a daemon. It leaves out what changes with every poll or every new record.
+func (s SyncState) fingerprint(instance string) string {
+	s.Seen = time.Time{}
+	if !s.HasTail {
+		s.Received = 0
+	}
+	return fmt.Sprint(instance, s)
 }
 
 // awaited returns the number of the first record that a node has and this manager may have lost, 0 if there
@@ -190,7 +224,11 @@ func (m *Manager) Tail(ctx context.Context, id string, remote netip.Addr, req *T
 		return &TailAnswer{Next: first - min(first-1, tailStep)}, nil
 	case len(page.Records) > 0:
 		tail.Last = WirePosition(last)
-		if err := m.Store.SaveTail(ctx, id, tail, page.Records); err != nil {
+		err := m.Store.SaveTail(ctx, id, tail, page.Records)
+		if errors.Is(err, ErrOutdatedView) { // The page belongs elsewhere now, so have it sent again.
+			return &TailAnswer{Next: first}, m.Refresh(ctx)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -225,7 +263,7 @@ func (m *Manager) locate(ctx context.Context, n *Registration, page *queue.Page)
 			return Tail{}, false, err
 		}
 		if here != page.Records[0].Position() {
-			return Tail{First: page.Records[0].Seq, Accepted: n.Tail.Accepted}, true, nil
+			return Tail{First: page.Records[0].Seq}, true, nil
 		}
 		page.Records = page.Records[1:]
 	}

@@ -237,6 +237,16 @@ func (s *Server) Wait(c context.Context, limit time.Duration, done func() (bool,
 // WarnIfDown is Daemon.WarnIfDown of iwx-queued.
 func (s *Server) WarnIfDown(so string) bool { return s.QueueDaemon().WarnIfDown(s, so) }
 
+// WarnIfUnrecovered names the records that a node is known to have, and that this manager's log still lacks.
+func (s *Server) WarnIfUnrecovered(n *cluster.Node) {
+	if !n.HasUnrecovered() {
+		return
+	}
+	s.Warnf("node %s has not sent its log in time, so the queue waits: the records from %d to %d are missing",
+		n.Name, n.MaybeLostFrom, n.Tail.Head)
+	s.Hint("once it has sent them: iwx-queue recover\nor discard them: iwx-queue accept " + n.Name)
+}
+
 // DaemonBegan returns the start time of iwx-queued on this server, zero if it does not run, or hangs.
 func (s *Server) DaemonBegan() time.Time {
 	if s.QueueDaemon().Hangs() {

@@ -311,7 +311,7 @@ func Queue(n *cluster.Node) condition.Condition {
 		c.Hint = fmt.Sprintf("recover the lost entries from %[1]s: iwx-queue recover; or discard them: iwx-queue accept %[1]s", n.Name)
 		switch {
 		case n.Tail.First > 0 && blocked == nil:
-			c.Detail = fmt.Sprintf("has entries %d-%d that this manager lost", n.Tail.First, n.Tail.Last.Seq)
+			c.Detail = fmt.Sprintf("has entries %d-%d that this manager lost", n.Tail.First, max(n.Tail.Last.Seq, n.Tail.Head))
 		case n.Tail.First == 0 && n.MaybeLostFrom == 0:
 			c.Detail, c.Hint = "reports entries that this manager lost, but has not sent them", "on {node}: journalctl -u iwx-queued"
 		}

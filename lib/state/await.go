@@ -7,13 +7,16 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
-	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 )
 
 // After a restore, or after a node was found past this manager's log, the
 // manager waits: records of the node may belong before anything new. The node's
 // column awaited holds the first such record.
+
+// givesWay is SQL for a record of the log that a recovery can move out of the way of lost records: an epoch record
+// (kind 3), or a void record (2) of the present epoch, such as those with which an earlier recovery has cancelled commands.
+const givesWay = `(log.kind = 3 OR log.kind = 2 AND log.epoch = (SELECT max(epoch) FROM epoch))`
 
 // MayAppend fails with code Busy while a new entry would prevent this manager
 // from taking back records that it lost and a member has. Append and the other
@@ -37,7 +40,7 @@ func (t *tx) mayDo(action string) error {
 // has taken their place yet. action is a verb for the error, such as "queue".
 func (t *tx) checkRecovered(action string) error {
 	nodes, err := t.statuses(`membership = 'member' AND awaited > 0
-		AND NOT EXISTS (SELECT 1 FROM log WHERE log.seq >= node.awaited AND log.kind <> ?)`, queue.KindEpoch)
+		AND NOT EXISTS (SELECT 1 FROM log WHERE log.seq >= node.awaited AND NOT ` + givesWay + `)`)
 	if err != nil || len(nodes) == 0 {
 		return err
 	}
@@ -64,7 +67,8 @@ func (t *tx) checkRecovered(action string) error {
 }
 
 // SaveSyncState records how a node's position relates to this log, and what its version of iwx can do.
-// changed reports whether any of that is new. Repeating it is safe.
+// changed reports whether any of that is new. Repeating it is safe. It fails with cluster.ErrOutdatedView if the
+// position was compared with the log of another epoch.
 func (s *Store) SaveSyncState(ctx context.Context, id string, state cluster.SyncState) (changed bool, err error) {
 	err = s.update(ctx, func(t *tx) error {
 		t.allowWhileBlocked()
@@ -72,14 +76,29 @@ func (s *Store) SaveSyncState(ctx context.Context, id string, state cluster.Sync
 		if err != nil || len(nodes) == 0 {
 			return err
 		}
+		epoch, err := t.epoch()
+		if err != nil {
+			return err
+		}
+		if state.Epoch != 0 && state.Epoch != epoch {
+			return cluster.ErrOutdatedView
+		}
 		n := &nodes[0]
 		follows := state.Trouble == ""
 		diverged := state.Trouble == cluster.TroubleDiverged || state.Trouble == cluster.TroubleRewound
 		changed = n.MaybeLostFrom != state.MaybeLostFrom || diverged && n.Status.State != state.Trouble
 		// The node follows this log again: drop the records that it had sent of another one.
-		if follows && (n.Tail.Last.Seq > 0 || n.Tail.Accepted) {
+		if follows && (n.Tail.Last.Seq > 0 || n.Tail.Head > 0 || n.Tail.Accepted) {
 			changed = true
 			if err := t.forgetTail(id, cluster.Tail{}); err != nil {
+				return err
+			}
+		}
+		// The node's status cannot say how long its tail is, because it may be from the backup.
+		if state.HasTail && n.Tail.Head != state.Received {
+			changed = true
+			n.Tail.Head = state.Received
+			if err := t.setTail(id, n.Tail); err != nil {
 				return err
 			}
 		}

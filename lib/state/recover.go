@@ -18,6 +18,7 @@ type Recovery struct {
 	Lost    []uint64       // commands that a node has still to do, and whose text nobody has
 	Epoch   uint64         // in force from here on
 	Others  []string       // ids of nodes whose log went on in another way
+	Joined  []string       // ids of the members that have joined in these records
 
 	FirstLostChange uint64 // the first change that was not made again, as nobody has its text; 0: all were
 	Settings        string // iwx.toml as the lost manager had it, if that was changed after the backup
@@ -40,12 +41,25 @@ type Unseal func(sealed []byte) (key []byte, err error)
 // The changes of the state among the records are applied again. unseal is called for a data key that the
 // restored state lacks.
 //
+// If a node is known to have later records than it has sent, the manager keeps waiting for it, so that another call
+// can recover those.
+//
 // Recover fails if entries were queued since the restore. Without a tail it returns nil. With dryRun, it
-// rolls everything back. rec may be set also with an error. at is in unix milliseconds.
-func (s *Store) Recover(ctx context.Context, at int64, who string, dryRun bool, unseal Unseal) (rec *Recovery, err error) {
+// rolls everything back. The result may be set also with an error. at is in unix milliseconds.
+func (s *Store) Recover(ctx context.Context, at int64, who string, dryRun bool, unseal Unseal) (*Recovery, error) {
+	return s.recover(ctx, recovery{at: at, who: who, unseal: unseal}, dryRun)
+}
+
+// Merge is Recover for a promotion, where no administrator has chosen to continue without the absent nodes. The
+// manager therefore also keeps waiting for the members that have not connected.
+func (s *Store) Merge(ctx context.Context, at int64, who string, dryRun bool, unseal Unseal) (*Recovery, error) {
+	return s.recover(ctx, recovery{at: at, who: who, unseal: unseal, awaitsAbsent: true}, dryRun)
+}
+
+func (s *Store) recover(ctx context.Context, r recovery, dryRun bool) (rec *Recovery, err error) {
 	err = s.rewrite(ctx, func(t *tx) error {
 		t.allowWhileBlocked()
-		r := recovery{tx: t, at: at, who: who, unseal: unseal}
+		r.tx = t
 		err := r.run()
 		rec = r.found
 		if err == nil && dryRun {
@@ -71,7 +85,10 @@ type recovery struct {
 	revoked map[string]int64       // when tokens were revoked, by id
 	first   uint64                 // the first record that the manager lacks
 	floor   uint64                 // the highest epoch there is
+	voids   []Draft                // the void records that have made way for the lost records
 	found   *Recovery
+
+	awaitsAbsent bool // see Merge
 }
 
 // ended is a membership that an administrator or the node has ended.
@@ -104,7 +121,11 @@ func (r *recovery) run() error {
 		return nil
 	}
 	r.first, r.found = source.Tail.First, &Recovery{Node: source.ID}
-	for _, step := range []func() error{r.gather, r.check, r.readEnded, r.withdraw, r.insert, r.change, r.begin, r.cancelLost, r.forgetTails} {
+	steps := []func() error{
+		r.gather, r.check, r.readEnded, r.readVoids, r.withdraw, r.insert, r.change, r.begin, r.repeatVoids, r.cancelLost,
+		r.forgetTails, r.keepWaiting,
+	}
+	for _, step := range steps {
 		if err := step(); err != nil {
 			return err
 		}
@@ -174,10 +195,11 @@ func (r *recovery) check() error {
 	}
 	page := queue.Page{Records: r.found.Records}
 	if err := page.Verify(before); err != nil {
-		return fmt.Errorf("the received records do not continue this log: %w", err)
+		return fault.Hint(fmt.Errorf("the received records do not continue this log: %w", err),
+			"requeue the lost entries that you still need, and discard the rest: iwx-queue accept")
 	}
 	var added int
-	if err := r.row(`SELECT count(*) FROM log WHERE seq >= ? AND kind <> ?`, []any{r.first, queue.KindEpoch}, []any{&added}); err != nil {
+	if err := r.row(`SELECT count(*) FROM log WHERE seq >= ? AND NOT `+givesWay, []any{r.first}, []any{&added}); err != nil {
 		return err
 	}
 	if added > 0 {
@@ -205,7 +227,29 @@ func (r *recovery) readEnded() error {
 	return err
 }
 
-// withdraw deletes the records from r.first on, the epoch records of the restore, to make room for the lost
+// readVoids reads the void records that withdraw is about to delete. They name entries from before r.first, which stay.
+func (r *recovery) readVoids() error {
+	records, err := r.records(`SELECT `+recordColumns+` FROM log WHERE seq >= ? AND kind = ? ORDER BY seq`, []any{r.first, queue.KindVoid})
+	if err != nil {
+		return err
+	}
+	for _, record := range records {
+		targets, err := queue.DecodeTargets(record.Targets)
+		if err != nil {
+			return err
+		}
+		r.voids = append(r.voids, Draft{Kind: queue.KindVoid, Targets: targets, Body: record.Body})
+	}
+	return nil
+}
+
+// repeatVoids appends those void records again, in the new epoch.
+func (r *recovery) repeatVoids() error {
+	_, err := r.append(r.voids)
+	return err
+}
+
+// withdraw deletes the records from r.first on, which are epoch and void records, to make room for the lost
 // ones. It notes them in the table withdrawn, so that nodes which have them drop them.
 func (r *recovery) withdraw() error {
 	epoch, err := r.epoch()
@@ -223,6 +267,7 @@ func (r *recovery) withdraw() error {
 		`INSERT INTO withdrawn (epoch, seq, hash) SELECT epoch, seq, hash FROM log WHERE seq >= ?1`,
 		`DELETE FROM epoch WHERE since >= ?1 AND epoch > ?2`,
 		`DELETE FROM log WHERE seq >= ?1`,
+		`DELETE FROM void WHERE record >= ?1`,
 		// A node that has done a removed record has not done the record that gets
 		// its number.
 		`UPDATE node SET status = json_set(status, '$.done', min(coalesce(json_extract(status, '$.done'), 0), ?1 - 1)) WHERE ` + belongs,
@@ -308,8 +353,7 @@ func (r *recovery) change() error {
 }
 
 func (r *recovery) begin() (err error) {
-	last := &r.found.Records[len(r.found.Records)-1]
-	r.found.Epoch, err = r.raiseEpoch(r.floor, fmt.Sprintf("recovered up to entry %d from a node, by %s", last.Seq, r.who), r.at)
+	r.found.Epoch, err = r.raiseEpoch(r.floor, fmt.Sprintf("recovered up to entry %d from a node, by %s", r.last(), r.who), r.at)
 	return err
 }
 
@@ -331,7 +375,7 @@ func (r *recovery) cancelLost() error {
 }
 
 // forgetTails deletes the records that nodes have sent if the log has them now, and ends the wait for these
-// nodes. Nodes whose last record is not in the log have another history, and go into found.Others.
+// nodes, unless they have more. Nodes whose last record is not in the log have another history, and go into found.Others.
 func (r *recovery) forgetTails() error {
 	for i := range r.nodes {
 		n := &r.nodes[i]
@@ -347,10 +391,49 @@ func (r *recovery) forgetTails() error {
 			r.found.Others = append(r.found.Others, n.ID)
 			continue
 		}
+		if r.hasMore(n) {
+			if err := r.forgetTail(n.ID, cluster.Tail{Head: n.Tail.Head}); err != nil {
+				return err
+			}
+			continue
+		}
 		if err := r.exec(`UPDATE node SET awaited = 0 WHERE id = ?`, n.ID); err != nil {
 			return err
 		}
 		if err := r.forgetTail(n.ID, cluster.Tail{}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// last returns the number of the last record that was found.
+func (r *recovery) last() uint64 { return r.found.Records[len(r.found.Records)-1].Seq }
+
+// hasMore reports whether the manager waits for the node, and knows that its log is longer than what was found.
+func (r *recovery) hasMore(n *cluster.Node) bool {
+	return n.MaybeLostFrom > 0 && n.Tail.Head > r.last()
+}
+
+// keepWaiting moves the wait for the nodes that may have later records to the new end of the log. Otherwise the
+// recovered records would end that wait, and the next new record would take the place of those that are missing.
+func (r *recovery) keepWaiting() error {
+	members, err := r.statuses(`membership = 'member'`)
+	if err != nil {
+		return err
+	}
+	for i := range members {
+		n := &members[i]
+		isNew := !slices.ContainsFunc(r.nodes, func(known cluster.Node) bool { return known.ID == n.ID })
+		if isNew {
+			r.found.Joined = append(r.found.Joined, n.ID)
+		}
+		isAbsent := isNew || n.MaybeLostFrom > 0
+		mustWait := r.hasMore(n) || isAbsent && r.awaitsAbsent
+		if !mustWait || slices.Contains(r.found.Others, n.ID) {
+			continue
+		}
+		if err := r.exec(`UPDATE node SET awaited = ? WHERE id = ?`, r.last()+1, n.ID); err != nil {
 			return err
 		}
 	}

@@ -21,9 +21,20 @@ func (s *Store) Withdrawn(ctx context.Context) ([]queue.Position, error) {
 
 // SaveTail adds a page of records to a node's tail, the records that it has and this manager lacks. A page
 // that begins with the tail's first record replaces the tail. Of a tail that an operator has given up
-// (Accepted), it saves no records.
+// (Accepted), it saves no records. Only tail.First and tail.Last are taken from the caller.
+//
+// It fails with cluster.ErrOutdatedView if the page no longer belongs there, because a recovery has moved the earlier
+// pages into the log. Saving it would leave a gap.
 func (s *Store) SaveTail(ctx context.Context, node string, tail cluster.Tail, records []queue.Record) error {
 	return s.update(ctx, func(t *tx) error {
+		var stored cluster.Tail
+		if err := t.row(`SELECT tail FROM node WHERE id = ?`, []any{node}, []any{asJSON(&stored)}); err != nil {
+			return err
+		}
+		if err := t.checkPlace(stored, tail.First, &records[0]); err != nil {
+			return err
+		}
+		tail.Head, tail.Accepted = stored.Head, stored.Accepted
 		if tail.Accepted {
 			if err := t.giveUpAttempts(tail.First, node); err != nil {
 				return err
@@ -48,6 +59,24 @@ func (s *Store) SaveTail(ctx context.Context, node string, tail cluster.Tail, re
 		}
 		return t.setTail(node, tail)
 	})
+}
+
+// checkPlace fails unless the record continues the stored tail, or begins a new one. first is where its tail begins.
+func (t *tx) checkPlace(stored cluster.Tail, first uint64, record *queue.Record) error {
+	if record.Seq != first {
+		if stored.First != first || stored.Last.Seq+1 != record.Seq {
+			return cluster.ErrOutdatedView
+		}
+		return nil
+	}
+	here, err := t.positionAt(first)
+	if err != nil {
+		return err
+	}
+	if here == record.Position() {
+		return cluster.ErrOutdatedView
+	}
+	return nil
 }
 
 func (t *tx) setTail(node string, tail cluster.Tail) error {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/statebackup"
@@ -38,20 +39,17 @@ type RecoverOptions struct {
 // Recover brings back the records that a restored manager has lost, from the copies that its nodes have sent. It does a
 // dry run, asks for confirmation, and then puts them back into the log. A second run finds nothing.
 func Recover(ctx context.Context, server *local.Server, o RecoverOptions) error {
-	nodes, err := server.Store.Statuses(ctx)
+	server.WarnIfDown(WhileIdle)
+	nodes, err := awaitTails(ctx, server)
 	if err != nil {
 		return err
 	}
-	server.WarnIfDown(WhileIdle)
 	names := map[string]string{}
 	for i := range nodes {
 		n := &nodes[i]
 		names[n.ID] = n.Name
-		switch {
-		case n.QueueState() == cluster.StateUnreachable:
+		if n.QueueState() == cluster.StateUnreachable {
 			server.Warnf("node %s is unreachable and may have entries that no other node has", n.Name)
-		case n.Diverged() && (n.Tail.First == 0 || n.Tail.Last.Seq < n.Status.Head && !n.Tail.Accepted):
-			return notSent(n)
 		}
 	}
 
@@ -71,13 +69,8 @@ func Recover(ctx context.Context, server *local.Server, o RecoverOptions) error 
 		}
 		plan, err = server.Store.Recover(ctx, at, who, dryRun, unseal)
 	}
-	if away := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.NotConnected() }); plan == nil && err == nil && away >= 0 {
-		return fault.Hint(fault.New(fault.Busy, "nothing to recover yet: node %s has not connected since this manager was restored", nodes[away].Name),
-			"try again once it has connected: iwx-node status\nif it is gone for good: iwx-node delete %s", nodes[away].Name)
-	}
 	if plan == nil && err == nil {
-		server.Notef("nothing to recover: no reachable node has entries that the manager is missing")
-		return nil
+		return nothingToRecover(server, nodes)
 	}
 	if plan == nil {
 		return err
@@ -110,6 +103,58 @@ func Recover(ctx context.Context, server *local.Server, o RecoverOptions) error 
 		server.Warnf("node %s has different entries and remains diverged", names[id])
 		server.Notef("hint: to discard its entries: iwx-queue accept %s", names[id])
 	}
+	nodes, err = server.Store.Statuses(ctx)
+	if err != nil {
+		return err
+	}
+	for i := range nodes {
+		if !slices.Contains(done.Others, nodes[i].ID) {
+			server.WarnIfUnrecovered(&nodes[i])
+		}
+	}
+	return nil
+}
+
+// sendLimit is how long Recover waits for the nodes that are sending their records.
+const sendLimit = 10 * time.Second
+
+// awaitTails returns the members once every reachable one has sent all records that the manager lacks.
+func awaitTails(ctx context.Context, server *local.Server) ([]cluster.Node, error) {
+	isSending := func(n cluster.Node) bool {
+		isSelf := n.ID == server.Identity.NodeID // It stays a member until its promotion has finished.
+		return n.OwesRecords() && !isSelf && n.QueueState() != cluster.StateUnreachable
+	}
+	var nodes []cluster.Node
+	late, err := server.Wait(ctx, sendLimit, func() (bool, error) {
+		latest, err := server.Store.Statuses(ctx)
+		if err != nil {
+			return false, err
+		}
+		nodes = latest
+		return !slices.ContainsFunc(nodes, isSending), nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	if i := slices.IndexFunc(nodes, isSending); late && i >= 0 {
+		return nil, notSent(&nodes[i])
+	}
+	return nodes, nil
+}
+
+// nothingToRecover reports that no node has sent any records. It fails if one of them may still do so.
+func nothingToRecover(server *local.Server, nodes []cluster.Node) error {
+	for i := range nodes {
+		n := &nodes[i]
+		if n.NotConnected() {
+			err := fault.New(fault.Busy, "nothing to recover yet: node %s has not connected since this manager was restored", n.Name)
+			return fault.Hint(err, "try again once it has connected: iwx-node status\nif it is gone for good: iwx-node delete %s", n.Name)
+		}
+		if n.HasUnrecovered() {
+			return notSent(n)
+		}
+	}
+	server.Notef("nothing to recover: no reachable node has entries that the manager is missing")
 	return nil
 }
 
