@@ -56,12 +56,6 @@ func (s *Store) SetFormerManager(ctx context.Context, f FormerManager) error {
 		f.Name, addr(f.Address), f.Fence, f.Listed)
 }
 
-// AwaitNodes makes this manager append nothing to its log until all members but one have connected. Recover ends the
-// wait that a restore begins, although nodes that have not sent their tails may have later records.
-func (s *Store) AwaitNodes(ctx context.Context, except string) error {
-	return s.note(ctx, `UPDATE node SET awaited = (SELECT max(seq) FROM log) WHERE id <> ? AND `+belongs, except)
-}
-
 // ForgetProblems drops the alerts and the snapshot failure that a backup remembers. They may have ended long ago.
 func (s *Store) ForgetProblems(ctx context.Context) error {
 	return errors.Join(s.note(ctx, `UPDATE snapshot SET failed_at = 0, error = ''`), s.note(ctx, `DELETE FROM alert`))

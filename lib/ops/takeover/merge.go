@@ -2,176 +2,55 @@ package takeover
 
 import (
 	"cmp"
-	"context"
 	"fmt"
+	"slices"
 	"strings"
-	"time"
 
-	"iwx/lib/alert"
 	"iwx/lib/cluster"
-	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/standby/stranded"
 	"iwx/lib/cluster/statebackup"
-	"iwx/lib/converge"
-	"iwx/lib/desired"
-	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/systemd"
 )
 
-// ownLog has the records of this node beyond a backup, and its attempts at them.
-type ownLog struct {
-	node     string
-	records  []queue.Record
-	status   cluster.Status
-	attempts []cluster.Attempt
-	items    []converge.Item // applied to this server
-}
-
-// ownLog reads what the new manager needs of this node's state: the applied items of its profile, its records
-// beyond the end of the backup (after), and its attempts at them. If the node's log lacks that position,
-// there are no records.
-func (p *promotion) ownLog(after queue.Position) (*ownLog, error) {
-	journal := p.Store.Journal(p.Identity)
-	saved, err := journal.Load(p.Ctx)
-	if err != nil {
-		return nil, err
-	}
-	own := &ownLog{node: p.Identity.NodeID, status: cluster.Status{State: cluster.TroubleDiverged, Epoch: saved.Epoch, Done: saved.State.Done, Head: saved.Position.Seq}}
-	profile, err := p.Store.Profile().Load(p.Ctx)
-	if err != nil {
-		return nil, err
-	}
-	for _, item := range profile.Begun {
-		switch item.Kind {
-		case standby.Kind, statebackup.CopyKind: // the manager would remove the key and the backups
-		case cluster.KindManager, desired.KindWatch, alert.Kind, failover.Kind: // only nodes know them, and they leave nothing
-		default:
-			own.items = append(own.items, item)
-		}
-	}
-	if at, err := p.Store.PositionAt(p.Ctx, after.Seq); err != nil || at != after {
-		return own, err // an epoch began since the backup: the other nodes have the rest
-	}
-
-	// Read the records, page by page.
-	for last := after.Seq; ; last = own.records[len(own.records)-1].Seq {
-		records, err := p.Store.Records(p.Ctx, last, pageOfLog, queue.MaxPage)
-		if err != nil {
-			return nil, err
-		}
-		if len(records) == 0 {
-			break
-		}
-		own.records = append(own.records, records...)
-	}
-	if len(own.records) == 0 {
-		return own, nil
-	}
-
-	// The manager's log lacks these records, so take them out of the status. Read the attempts at them.
-	own.status.DropEntriesFrom(own.records[0].Seq)
-	id, err := journal.Before(p.Ctx, own.records[0].Seq)
-	for err == nil {
-		var attempts []cluster.Attempt
-		if attempts, id, err = journal.Unreported(p.Ctx, id, pageOfLog); len(attempts) == 0 {
-			break
-		}
-		own.attempts = append(own.attempts, attempts...)
-	}
-	return own, err
-}
-
-const pageOfLog = 1000 // records or attempts
-
-// add saves the records and attempts in store, the manager's state, as if the node had sent them. It also
-// saves the items that are applied to this server.
-func (o *ownLog) add(ctx context.Context, store *state.Store, now time.Time) error {
-	if err := store.Profile().Replace(ctx, o.items); err != nil {
-		return err
-	}
-	if len(o.records) == 0 {
-		return nil
-	}
-	last := cluster.WirePosition(o.records[len(o.records)-1].Position())
-	if err := store.SaveTail(ctx, o.node, cluster.Tail{First: o.records[0].Seq, Last: last}, o.records); err != nil {
-		return err
-	}
-	return store.SaveReport(ctx, o.node, now, o.status, o.attempts)
-}
-
-// recoverOwn applies the changes in this node's own log to the future state, before anything is served from it: the
-// backup can be a day old, and mail for newer accounts would bounce. If that needs entries that only other nodes have,
-// it leaves everything to merge.
-func (p *promotion) recoverOwn(node string) error {
-	u := p.backup
-	unseal := func(sealed []byte) ([]byte, error) { return statebackup.Unseal(p.key, sealed) }
-	at, by := p.Now().UnixMilli(), "the promotion of "+p.Identity.Name
-	recovery, err := u.store.Recover(p.Ctx, at, by, dryRun, unseal)
-	if err != nil || recovery == nil || recovery.FirstLostChange > 0 || len(recovery.Lost) > 0 {
-		return nil
-	}
-	if recovery.Settings != "" {
-		if u.config, err = conf.Parse("the manager's iwx.toml", []byte(recovery.Settings)); err != nil {
-			return err
-		}
-		if err := u.setSettings([]byte(recovery.Settings)); err != nil {
-			return err
-		}
-	}
-	if _, err := u.store.Recover(p.Ctx, at, by, forReal, unseal); err != nil {
-		return err
-	}
-	p.recovered = len(recovery.Records)
-	return u.store.AwaitNodes(p.Ctx, node)
-}
-
-const dryRun, forReal = true, false
-
-// awaitNodes waits up to --timeout until the other nodes have connected and sent the records that the backup
-// lacks. If the time runs out, it only warns.
+// awaitNodes waits up to --timeout until the other nodes have connected, and have sent the records that the backup
+// lacks. If the time runs out, merge says what is missing.
 func (p *promotion) awaitNodes() error {
 	p.Notef("this server now serves the sites; waiting for the other nodes")
-	var waiting []string
-	late, err := p.Wait(p.Ctx, p.known.Timeout, func() (bool, error) {
+	return p.awaitRecords(func(id string) bool { return id != p.stored.Node })
+}
+
+// awaitRecords waits up to --timeout until none of the chosen nodes owes the manager any records.
+func (p *promotion) awaitRecords(isChosen func(id string) bool) error {
+	owes := func(n cluster.Node) bool { return isChosen(n.ID) && n.OwesRecords() }
+	_, err := p.Wait(p.Ctx, p.known.Timeout, func() (bool, error) {
 		nodes, err := p.Store.Statuses(p.Ctx)
-		waiting = nil
-		for i := range nodes {
-			if n := &nodes[i]; n.ID != p.stored.Node && (n.NotConnected() || n.Diverged() && (n.Tail.First == 0 || n.Tail.Last.Seq < n.Status.Head)) {
-				waiting = append(waiting, n.Name)
-			}
+		if err != nil {
+			return false, err
 		}
-		return len(waiting) == 0, err
+		return !slices.ContainsFunc(nodes, owes), nil
 	})
-	if late {
-		p.Warnf("no connection within %s from: %s; entries that only these nodes have may be lost", human.Duration(p.known.Timeout), strings.Join(waiting, ", "))
-		p.Notef("hint: when they are back: iwx-node status; if they are gone: iwx-queue accept %s", strings.Join(waiting, " "))
-	}
 	return err
 }
 
-// merge recovers the records and settings that came after the backup, and reports what was lost.
+// losses is what the recoveries of a promotion could not bring back.
+type losses struct {
+	records []string // see lostRecords
+	others  []string // the IDs of the nodes whose log has another history
+}
+
+// merge recovers the records and settings that came after the backup, and reports what is missing.
 func (p *promotion) merge() error {
 	key, err := standby.Key(p.StandbyKey).Read()
 	if err != nil {
 		return err
 	}
-	unseal := func(sealed []byte) ([]byte, error) { return statebackup.Unseal(key, sealed) }
-	by := "the promotion of " + p.Identity.Name
-	at := p.Now().UnixMilli()
-	recovery, err := p.Store.Recover(p.Ctx, at, by, dryRun, unseal)
-	if err == nil && recovery != nil {
-		// Put the settings back first: a later run finds nothing to recover.
-		if err := p.RecoverSettings(p.Ctx, recovery.Settings); err != nil {
-			return err
-		}
-		recovery, err = p.Store.Recover(p.Ctx, at, by, forReal, unseal)
-	}
+	p.key = key
+	lost, err := p.recoverAll()
 	if err != nil {
 		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "iwx-queue recover --dry-run"))
 	}
@@ -181,29 +60,126 @@ func (p *promotion) merge() error {
 	if err := standby.Forget(mirrorDir(p.Server)); err != nil {
 		return err
 	}
-	if recovery != nil {
-		p.recovered += len(recovery.Records)
-	}
-	unless := ", unless the old manager made some that no reachable node received"
-	if former, _ := stranded.InventoryOf(mirrorDir(p.Server)).Former(); former != nil && former.Planned {
-		unless = ""
-	}
-	switch {
-	case p.recovered == 0:
-		p.Notef("no configuration changes were lost%s", unless)
-	case recovery != nil && (recovery.FirstLostChange > 0 || len(recovery.Lost) > 0):
-		p.Warnf("configuration changes were lost: no reachable node has the contents of %s", human.JoinAtMost(lostRecords(recovery), 10))
-	default:
-		p.Notef("no configuration changes were lost%s: %s came after the backup", unless, human.Count(p.recovered, "record", "records"))
+	if err := p.reportMerge(lost); err != nil {
+		return err
 	}
 	return p.enter(Merged)
 }
 
+// recoverAll recovers what the nodes have sent. A node that joined after the backup can only connect after that, and
+// may have more, so it gets a round of its own.
+func (p *promotion) recoverAll() (losses, error) {
+	var lost losses
+	for {
+		recovery, err := p.recoverSent()
+		if err != nil || recovery == nil {
+			return lost, err
+		}
+		p.recovered += len(recovery.Records)
+		lost.records = append(lost.records, lostRecords(recovery)...)
+		lost.others = recovery.Others
+		if len(recovery.Joined) == 0 || len(recovery.Others) > 0 {
+			return lost, nil
+		}
+		p.Poke()
+		p.Notef("waiting for the nodes that joined after the backup")
+		hasJoined := func(id string) bool { return slices.Contains(recovery.Joined, id) }
+		if err := p.awaitRecords(hasJoined); err != nil {
+			return lost, err
+		}
+	}
+}
+
+// recoverSent recovers the records that the nodes have sent so far. It returns nil if there are none.
+func (p *promotion) recoverSent() (*state.Recovery, error) {
+	plan, err := p.mergeInto(p.Store, dryRun)
+	if err != nil || plan == nil {
+		return nil, err
+	}
+	// Put the settings back first: a later run finds nothing to recover.
+	if err := p.RecoverSettings(p.Ctx, plan.Settings); err != nil {
+		return nil, err
+	}
+	return p.mergeInto(p.Store, forReal)
+}
+
+const dryRun, forReal = true, false
+
+// mergeInto calls Merge of the manager's state, with the standby's key.
+func (p *promotion) mergeInto(store *state.Store, dryRun bool) (*state.Recovery, error) {
+	unseal := func(sealed []byte) ([]byte, error) { return statebackup.Unseal(p.key, sealed) }
+	return store.Merge(p.Ctx, p.Now().UnixMilli(), "the promotion of "+p.Identity.Name, dryRun, unseal)
+}
+
+// reportMerge says what is lost or missing. It says that nothing was lost only if no node is left that may have more.
+func (p *promotion) reportMerge(lost losses) error {
+	nodes, err := p.Store.Statuses(p.Ctx)
+	if err != nil {
+		return err
+	}
+	isComplete := len(lost.records) == 0
+	if !isComplete {
+		p.Warnf("configuration changes were lost: no reachable node has the contents of %s", human.JoinAtMost(lost.records, 10))
+	}
+	var absent []string
+	for i := range nodes {
+		n := &nodes[i]
+		switch {
+		case n.ID == p.stored.Node, n.MaybeLostFrom == 0:
+		case slices.Contains(lost.others, n.ID):
+			isComplete = false
+			p.Warnf("node %s has different entries and remains diverged", n.Name)
+			p.Hint("to discard its entries: iwx-queue accept " + n.Name)
+		case n.HasUnrecovered():
+			isComplete = false
+			p.WarnIfUnrecovered(n)
+		default:
+			absent = append(absent, n.Name)
+		}
+	}
+
+	// The last backup of a switchover has the whole log, so an absent node cannot have more.
+	planned := p.former().Planned
+	if len(absent) > 0 {
+		p.warnOfAbsent(absent, planned)
+		isComplete = isComplete && planned
+	}
+	if !isComplete {
+		return nil
+	}
+	text := "no configuration changes were lost"
+	if !planned {
+		text += ", unless the old manager made some that no reachable node received"
+	}
+	if p.recovered > 0 {
+		text += ": " + human.Count(p.recovered, "record", "records") + " came after the backup"
+	}
+	p.Notef("%s", text)
+	return nil
+}
+
+// warnOfAbsent names the nodes that have not connected.
+func (p *promotion) warnOfAbsent(names []string, planned bool) {
+	p.Warnf("no connection within %s from: %s; the queue waits for them", human.Duration(p.known.Timeout), strings.Join(names, ", "))
+	if !planned {
+		p.Warnf("any changes that only these nodes have are still missing")
+		p.Hint("when they are back: iwx-queue recover")
+	}
+	p.Hint("to continue without them: iwx-queue accept " + strings.Join(names, " "))
+}
+
+// former describes the manager that this server replaces. It is empty if that cannot be read, which inviteFormer reports.
+func (p *promotion) former() stranded.Former {
+	former, _ := stranded.InventoryOf(mirrorDir(p.Server)).Former()
+	if former == nil {
+		return stranded.Former{}
+	}
+	return *former
+}
+
 // finish stops treating this server as a node, serves all sites, and prints what to do next.
 func (p *promotion) finish() error {
-	former, _ := stranded.InventoryOf(mirrorDir(p.Server)).Former() // inviteFormer reports the error
-	name := cmp.Or(former, &stranded.Former{}).Name
-	if err := p.Store.FinishPromotion(p.Ctx, name, "the promotion of "+p.Identity.Name, p.Now()); err != nil {
+	if err := p.Store.FinishPromotion(p.Ctx, p.former().Name, "the promotion of "+p.Identity.Name, p.Now()); err != nil {
 		return err
 	}
 	if err := p.inviteFormer(); err != nil {
@@ -237,7 +213,10 @@ func (p *promotion) recheck() error {
 	if p.known.DryRun {
 		return nil
 	}
-	return cmp.Or(p.promoteLateReplica(), atomicfile.Remove(p.StandbyKey)) // an interrupted run of schema 24 may have left the key
+	if err := atomicfile.Remove(p.StandbyKey); err != nil { // An interrupted run of schema 24 may have left it.
+		return err
+	}
+	return p.promoteLateReplica()
 }
 
 // lostRecords lists the numbers of the records that a recovery could not bring back, for a message.

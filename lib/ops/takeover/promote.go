@@ -450,7 +450,7 @@ func (p *promotion) prepare() error {
 	if err := errors.Join(u.store.ForgetProblems(p.Ctx), log.add(p.Ctx, u.store, p.Now())); err != nil {
 		return err
 	}
-	if err := p.recoverOwn(log.node); err != nil {
+	if err := p.recoverOwn(); err != nil {
 		return err
 	}
 	return p.noteFormer(former)
