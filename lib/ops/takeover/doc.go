@@ -42,7 +42,8 @@
 // automatic, it is fenced in a failover instead, after the actions await seal (automatic only) and compare in broken.go.
 // If its test writes are overdue and it cannot answer those two, they apply the rules for a lost manager.
 //
-// Promote maps each action to its method; mount is takeShares, for example. install.go has what install shares with a restore.
+// Each action is a method of the same name. install.go has what install shares with a restore, and ownlog.go what prepare
+// takes from this node's own state.
 //
 // Mount also begins to promote the replica, so the action of that name only waits for the result.
 //

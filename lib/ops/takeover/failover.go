@@ -17,14 +17,14 @@ import (
 	"iwx/lib/sys/human"
 )
 
-// openNewestBackup unpacks the newest backup that the standby's key opens. It skips damaged backups with a warning.
-func (p *promotion) openNewestBackup() error {
+// openBackup unpacks the newest backup that the standby's key opens. It skips damaged backups with a warning.
+func (p *promotion) openBackup() error {
 	list, err := p.Shelf().List(p.Now())
 	if err != nil {
 		return err
 	}
 	for _, kept := range list {
-		err := p.openBackup(p.Shelf().Path(kept.Name))
+		err := p.useBackup(p.Shelf().Path(kept.Name))
 		if err == nil {
 			return nil
 		}
@@ -74,11 +74,14 @@ func (p *promotion) announce() error {
 	}
 	p.announced = true
 	saved, err := p.Store.Profile().Load(p.Ctx)
-	lock, lockErr := flock.File(failover.LockFile(p.Run), flock.Lock)
-	p.held = append(p.held, func() { lock.Close() })
-	if err = cmp.Or(err, lockErr); err != nil {
+	if err != nil {
 		return err
 	}
+	lock, err := flock.File(failover.LockFile(p.Run), flock.Lock)
+	if err != nil {
+		return err
+	}
+	p.held = append(p.held, func() { lock.Close() })
 	if spec := failover.Of(saved.Desired.Items); spec.Armed() && !p.known.Automatic { // otherwise the daemon has told it
 		if _, err := spec.Call(p.Ctx, failover.Witness, failover.Begin); err != nil {
 			p.Warnf("the witness has not recorded this failover, so start the old manager only while this server is running: %v", err)
@@ -115,9 +118,9 @@ func (p *promotion) fence() error {
 	return nil
 }
 
-// checkSilent fails if the manager answers although it should be off, or another host has the quorum IP. An address
+// checkQuorum fails if the manager answers although it should be off, or another host has the quorum IP. An address
 // that a provider routes has to be moved before that can be checked.
-func (p *promotion) checkSilent() error {
+func (p *promotion) checkQuorum() error {
 	if p.known.Fenced && !p.known.DryRun {
 		if err := p.announce(); err != nil {
 			return err
@@ -127,7 +130,7 @@ func (p *promotion) checkSilent() error {
 		if p.managerSettings().Standby.AddressCommand != "" {
 			return nil
 		}
-		return p.checkQuorum()
+		return p.checkQuorumIP()
 	})
 	answers, err := p.askManager(briefProbe)
 	if answers {
@@ -137,8 +140,8 @@ func (p *promotion) checkSilent() error {
 	return cmp.Or(err, <-held)
 }
 
-// checkQuorum fails if another host has the quorum IP, or it is in no network of this server.
-func (p *promotion) checkQuorum() error {
+// checkQuorumIP fails if another host has the quorum IP, or it is in no network of this server.
+func (p *promotion) checkQuorumIP() error {
 	if p.Sandboxed() {
 		return nil
 	}

@@ -98,19 +98,54 @@ func Promote(here *setup.Host, o PromoteOptions) error {
 	if err := read(); err != nil {
 		return err
 	}
-	err := run(&p.known.Last, p.next, map[Action]func() error{
-		Probe: p.probe, CheckHost: p.checkHost, Describe: p.describe, StopDaemon: p.stopDaemon, Prepare: p.prepare, Install: p.install,
-		OpenBackup: p.openNewestBackup, AwaitSeal: p.awaitSeal, Compare: p.compare, Fence: p.fence, CheckQuorum: p.checkSilent, UpdateMail: p.updateMail,
-		LockMirror: p.beginSwitchover, CopyMost: p.cancellable(p.copyMost), Rehearse: p.cancellable(p.rehearse),
-		CheckReplica: p.cancellable(p.checkReplica), StopManager: p.cancellable(p.stopManager), CopyRest: p.cancellable(p.copyRest), Release: p.release,
-		Mount: p.takeShares, PromoteReplica: p.takeDatabases, Serve: p.serve, TakeInventory: p.takeInventory, AwaitNodes: p.awaitNodes, Merge: p.merge, Finish: p.finish, Recheck: p.recheck,
-	})
+	err := run(&p.known.Last, p.next, p.actions())
 	p.closeHandover()
 	p.unlock()
 	if p.stopped { // this server stays a node, also after Ctrl-C
 		return errors.Join(err, systemd.EnableNow(context.WithoutCancel(p.Ctx), local.DaemonUnit))
 	}
 	return err
+}
+
+// actions returns the method that performs each action. Next decides their order.
+func (p *promotion) actions() map[Action]func() error {
+	return map[Action]func() error{
+		Probe:     p.probe,
+		CheckHost: p.checkHost,
+
+		// A failover.
+		OpenBackup:  p.openBackup,
+		AwaitSeal:   p.awaitSeal,
+		Compare:     p.compare,
+		Fence:       p.fence,
+		CheckQuorum: p.checkQuorum,
+		UpdateMail:  p.updateMail,
+
+		// A switchover.
+		LockMirror:   p.lockMirror,
+		CopyMost:     p.cancellable(p.copyMost),
+		Rehearse:     p.cancellable(p.rehearse),
+		CheckReplica: p.cancellable(p.checkReplica),
+		StopManager:  p.cancellable(p.stopManager),
+		CopyRest:     p.cancellable(p.copyRest),
+		Release:      p.release,
+
+		// Both.
+		StopDaemon:     p.stopDaemon,
+		Prepare:        p.prepare,
+		Install:        p.install,
+		Mount:          p.mount,
+		PromoteReplica: p.promoteReplica,
+		Serve:          p.serve,
+		TakeInventory:  p.takeInventory,
+		AwaitNodes:     p.awaitNodes,
+		Merge:          p.merge,
+		Finish:         p.finish,
+
+		// Instead of a promotion.
+		Describe: p.describe,
+		Recheck:  p.recheck,
+	}
 }
 
 // cancellable wraps a step of a switchover that leaves the manager its role. After Ctrl-C, the step's own error and hint
@@ -241,7 +276,8 @@ const (
 func (p *promotion) probe() (err error) {
 	if p.known.Missed { // start over; the daemon may have copied meanwhile
 		p.unlock()
-		if p.known.Mirror, err = standby.ReadState(p.known.Spec.Directory); err != nil {
+		p.known.Mirror, err = standby.ReadState(p.known.Spec.Directory)
+		if err != nil {
 			return err
 		}
 	}
@@ -249,8 +285,11 @@ func (p *promotion) probe() (err error) {
 	if p.known.Automatic {
 		limit = briefProbe
 	}
-	if err := p.readReports(); err != nil || p.known.fencesBroken() {
+	if err := p.readReports(); err != nil {
 		return err
+	}
+	if p.known.fencesBroken() {
+		return nil
 	}
 	if p.known.Automatic && !p.kernelAnswers() {
 		return nil
@@ -299,7 +338,8 @@ func (p *promotion) tryManager(request func() error) (answers bool, err error) {
 		reason := cluster.ReasonOf(err)
 		return reason == cluster.RefusedFailed || reason != "" && !p.known.Mirror.Ended.IsZero()
 	}
-	if err = request(); mayPass(err) {
+	err = request()
+	if mayPass(err) {
 		p.Notef("waiting up to %s: %v", human.Duration(settleLimit), err)
 		_ = wait.Poll(p.Ctx, settleLimit, 250*time.Millisecond, func() (bool, error) {
 			err = request()
@@ -315,13 +355,15 @@ func (p *promotion) tryManager(request func() error) (answers bool, err error) {
 	return err == nil, nil
 }
 
-// openBackup makes a backup the one that this server takes over with.
-func (p *promotion) openBackup(path string) error {
+// useBackup makes a backup the one that this server takes over with.
+func (p *promotion) useBackup(path string) error {
 	u, err := p.unpackBackup(path)
-	if err == nil {
-		p.backup, p.held = u, append(p.held, u.close)
+	if err != nil {
+		return err
 	}
-	return err
+	p.backup = u
+	p.held = append(p.held, u.close)
+	return nil
 }
 
 // unpackBackup unpacks a backup of this cluster with the standby's key.
@@ -344,7 +386,10 @@ func (p *promotion) unpackBackup(path string) (*unpacked, error) {
 func (p *promotion) checkHost() (err error) {
 	if p.backup != nil {
 		p.Config = p.backup.config
-	} else if p.Config, err = conf.Load(p.Ctx, p.Paths.Config); err != nil {
+	} else {
+		p.Config, err = conf.Load(p.Ctx, p.Paths.Config)
+	}
+	if err != nil {
 		return err
 	}
 	facts := p.PreflightHost(preflight.Manager)
@@ -361,32 +406,40 @@ func (p *promotion) checkHost() (err error) {
 	if !p.known.Answers && !p.known.Automatic && !p.known.fencesBroken() && p.known.Phase != Released {
 		p.Warnf("%s", p.known.describeSilence())
 	}
-	if err := prereq.Err(check(prereq.NameDisk, prereq.NameRoot)); err != nil || !p.known.switches() || p.Sandboxed() {
+	if err := prereq.Err(check(prereq.NameDisk, prereq.NameRoot)); err != nil {
 		return fault.Hint(err, "fix the cause, then: iwx-standby promote")
 	}
-	addresses, err := host.Addresses()
-	if err == nil {
-		_, err = vip.Network(addresses, p.known.Manager.Addr())
+	if !p.known.switches() || p.Sandboxed() {
+		return nil
 	}
+	addresses, err := host.Addresses()
+	if err != nil {
+		return err
+	}
+	_, err = vip.Network(addresses, p.known.Manager.Addr())
 	return err
 }
 
 // describe prints the result of a dry run.
 func (p *promotion) describe() error {
-	data := p.known.describeFiles()
-	if at := p.known.Mirror.Replica; !at.IsZero() {
-		data += "; the database replica was up to date at " + stamp(at) + ", and may have received more since"
-	}
-	switch {
-	case p.IsManager():
+	if p.IsManager() {
 		return p.Printf("would complete the promotion of this server\n")
-	case p.known.switches():
-		if took := p.known.Mirror.Took; took > longCopy && !p.known.Force && !p.known.Mirror.Following {
-			p.Warnf("the last run of the mirror took %s; without --force, promote gives up if copying the changes takes more than %s", human.Duration(took.Round(time.Second)), human.Duration(longCopy))
-		}
-		return p.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n", p.known.Manager, data)
 	}
-	return p.Printf("would become %s, as of %s, and add this node's own log\n%s\n", setup.Describe(p.backup.identity), stamp(p.backup.Manifest.Created), data)
+	mirror := p.known.Mirror
+	data := p.known.describeFiles()
+	if !mirror.Replica.IsZero() {
+		data += "; the database replica was up to date at " + stamp(mirror.Replica) + ", and may have received more since"
+	}
+	if !p.known.switches() {
+		return p.Printf("would become %s, as of %s, and add this node's own log\n%s\n",
+			setup.Describe(p.backup.identity), stamp(p.backup.Manifest.Created), data)
+	}
+	if mirror.Took > longCopy && !p.known.Force && !mirror.Following {
+		p.Warnf("the last run of the mirror took %s; without --force, promote gives up if copying the changes takes more than %s",
+			human.Duration(mirror.Took.Round(time.Second)), human.Duration(longCopy))
+	}
+	return p.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n",
+		p.known.Manager, data)
 }
 
 // stopDaemon stops iwx-queued, and keeps it from starting until unlock. The unit stays enabled, so that a reboot
@@ -447,7 +500,10 @@ func (p *promotion) prepare() error {
 	if err := u.adoptState(p.Host, p.Identity.NodeID, standby.Files(mirrorDir(p.Server), mailserver.Mailboxes)); err != nil {
 		return err
 	}
-	if err := errors.Join(u.store.ForgetProblems(p.Ctx), log.add(p.Ctx, u.store, p.Now())); err != nil {
+	if err := u.store.ForgetProblems(p.Ctx); err != nil {
+		return err
+	}
+	if err := log.add(p.Ctx, u.store, p.Now()); err != nil {
 		return err
 	}
 	if err := p.recoverOwn(); err != nil {

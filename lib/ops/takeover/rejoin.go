@@ -73,43 +73,31 @@ func Rejoin(here *setup.Host, o RejoinOptions) error {
 	here.Rejoins = true
 	r := &rejoining{Host: here, RejoinOptions: o}
 	file := standby.RejoinFile(mirrorDir(here.Server))
-	text, err := os.ReadFile(file)
-	switch {
-	case here.Identity != nil && here.IsManager() && errors.Is(err, fs.ErrNotExist):
-		err = r.makePlan()
-	case here.Identity != nil && errors.Is(err, fs.ErrNotExist):
+	if here.Identity != nil && !here.IsManager() && atomicfile.IsMissing(file) {
 		here.Notef("already %s; there is nothing to merge", here.Description())
 		return nil
-	case errors.Is(err, fs.ErrNotExist):
-		err = fault.Hint(fault.New(fault.Failed, "this server is not a former manager"), "to join as a new node: iwx-cluster-setup node")
-	case err == nil:
-		if err = json.Unmarshal(text, &r.plan); err == nil && here.Identity != nil && here.IsManager() {
-			_, err = r.successor(time.Second) // it may have been restored since
-		}
 	}
-	if err != nil {
+	if err := r.loadPlan(file); err != nil {
 		return err
 	}
 	if o.DryRun {
-		if r.plan.Databases && database.ReplicaOf(r.Server).IsBroken(r.Ctx) {
-			here.Warnf("MariaDB is not responding, and rejoin fails unless it starts; see journalctl -u mariadb")
-		}
-		for _, share := range r.plan.Disks {
-			m := r.remountOf(share)
-			here.Printf("would change the mount point %s to %s in %s\n", m.from, m.to, m.fstab)
-		}
-		return here.Printf("would rejoin the cluster as the standby %s, merge the mail and files that only this server has, and keep the rest in %s\n", r.plan.Name, filepath.Dir(r.plan.Aside))
+		return r.describe()
 	}
 	if err := here.Lock(); err != nil {
 		return err
 	}
-	if here.Identity != nil && here.IsManager() {
-		if r.plan.Former, err = r.readPlace(); err != nil {
+	if r.isStillManager() {
+		place, err := r.readPlace()
+		if err != nil {
 			return err
 		}
+		r.plan.Former = place
 	}
 	outliveTerminal() // Until this has finished, the cluster has no standby.
-	if err := errors.Join(atomicfile.MkdirAll(filepath.Dir(file), 0o700), atomicfile.WriteJSON(file, r.plan)); err != nil {
+	if err := atomicfile.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+		return err
+	}
+	if err := atomicfile.WriteJSON(file, r.plan); err != nil {
 		return err
 	}
 	for _, step := range []func() error{r.resign, r.keepReserve, r.join, r.adoptItems, r.settleUnits, r.offerDatabases, r.merge} {
@@ -123,6 +111,43 @@ func Rejoin(here *setup.Host, o RejoinOptions) error {
 	here.Notef("files that the first copy replaces or deletes here are kept in %s", filepath.Dir(r.plan.Aside))
 	here.Notef("next, on the manager: iwx-node show %s", here.Identity.Name)
 	return nil
+}
+
+// isStillManager reports whether this server still has the state of the replaced manager.
+func (r *rejoining) isStillManager() bool { return r.Identity != nil && r.IsManager() }
+
+// loadPlan reads the plan that an interrupted run has left in file, or else makes one.
+func (r *rejoining) loadPlan(file string) error {
+	text, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		if !r.isStillManager() {
+			return fault.Hint(fault.New(fault.Failed, "this server is not a former manager"), "to join as a new node: iwx-cluster-setup node")
+		}
+		return r.makePlan()
+	}
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(text, &r.plan); err != nil {
+		return err
+	}
+	if r.isStillManager() { // It may have been restored since.
+		_, err = r.successor(time.Second)
+	}
+	return err
+}
+
+// describe prints the result of a dry run.
+func (r *rejoining) describe() error {
+	if r.plan.Databases && database.ReplicaOf(r.Server).IsBroken(r.Ctx) {
+		r.Warnf("MariaDB is not responding, and rejoin fails unless it starts; see journalctl -u mariadb")
+	}
+	for _, share := range r.plan.Disks {
+		m := r.remountOf(share)
+		r.Printf("would change the mount point %s to %s in %s\n", m.from, m.to, m.fstab)
+	}
+	return r.Printf("would rejoin the cluster as the standby %s, merge the mail and files that only this server has, and keep the rest in %s\n",
+		r.plan.Name, filepath.Dir(r.plan.Aside))
 }
 
 // successorLimit is how long Rejoin waits for the daemon of a server that has just booted to find its successor.
@@ -228,7 +253,7 @@ func (quiet) Warnf(string, ...any)        {}
 
 // resign saves the databases, and undoes the manager's setup.
 func (r *rejoining) resign() error {
-	if r.Identity == nil || !r.IsManager() {
+	if !r.isStillManager() {
 		return nil
 	}
 	if dir := filepath.Join(r.plan.Aside, "databases"); r.plan.Databases {

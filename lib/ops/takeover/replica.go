@@ -45,8 +45,11 @@ func (p *promotion) awaitReplica(managerStopped bool) (hasReplica bool, err erro
 	took := wait.Stopwatch()
 	current, err := database.ReplicaOf(p.Server).Check(p.Ctx, primary, database.CatchUp)
 	p.lag = took()
-	if !current || err != nil && !managerStopped { // missing settings only count before the manager stops
-		return current, err
+	if !current {
+		return false, err
+	}
+	if err != nil && !managerStopped { // Missing settings only count before the manager stops.
+		return true, err
 	}
 	if managerStopped && !primary.ReadOnly() {
 		return false, fault.Hint(fault.New(fault.Failed, "the manager's MariaDB still accepts writes"), "on the manager: journalctl -u iwx-queued")
@@ -54,7 +57,8 @@ func (p *promotion) awaitReplica(managerStopped bool) (hasReplica bool, err erro
 	if (managerStopped || p.known.DryRun) && primary.Broken != nil {
 		p.noteInterrupted(*primary.Broken)
 	}
-	if p.known.Mirror.Replica = asked; p.known.DryRun {
+	p.known.Mirror.Replica = asked
+	if p.known.DryRun {
 		return true, nil
 	}
 	return true, p.known.Mirror.Write(p.known.Spec.Directory)
@@ -78,7 +82,7 @@ func RebuildReplica(here *setup.Host) error {
 			release()
 		}
 	}()
-	if err := p.lockMirror(); err != nil {
+	if err := p.holdMirror(); err != nil {
 		return err
 	}
 	primary, err := database.AskPrimary(p.open)
@@ -142,28 +146,43 @@ const briefLag = 10 * time.Second
 
 // checkReplica fails if the switch would lose writes to the databases, or wait long for them; with Force it only warns.
 // It sets p.replica.
-func (p *promotion) checkReplica() (err error) {
+func (p *promotion) checkReplica() error {
 	// A replica that took long to catch up has fallen behind again meanwhile, and visitors would wait for that.
-	for pass := 1; err == nil; pass++ {
-		if p.replica, err = p.awaitReplica(false); err == nil && (p.lag < briefLag || p.replica && p.primary.Broken != nil || pass > 1 && p.known.Force) {
+	const passes = 3
+	for pass := range passes {
+		var err error
+		p.replica, err = p.awaitReplica(false)
+		if err != nil {
+			return p.refuseWithoutReplica(err)
+		}
+		caughtUp := p.lag < briefLag
+		cannotFallBehind := p.replica && p.primary.Broken != nil
+		lagIsAccepted := p.known.Force && pass > 0
+		if caughtUp || cannotFallBehind || lagIsAccepted {
 			return nil
-		} else if err == nil && pass == 3 {
-			return fault.Hint(fault.New(fault.Failed, "the downtime would be too long: the database replica stays %s behind; the manager keeps serving", human.Duration(p.lag.Round(time.Second))),
-				"try again at a quieter time: iwx-standby promote\nor accept that downtime: iwx-standby promote --force")
 		}
 	}
+	err := fault.New(fault.Failed, "the downtime would be too long: the database replica stays %s behind; the manager keeps serving",
+		human.Duration(p.lag.Round(time.Second)))
+	return fault.Hint(err, "try again at a quieter time: iwx-standby promote\nor accept that downtime: iwx-standby promote --force")
+}
+
+// refuseWithoutReplica returns the error for a switchover whose replica is not usable. With Force, it only warns.
+func (p *promotion) refuseWithoutReplica(cause error) error {
 	if p.known.Force && p.Ctx.Err() == nil {
-		p.Warnf("the databases may not be carried over: %s", fault.Message(err))
+		p.Warnf("the databases may not be carried over: %s", fault.Message(cause))
 		return nil
 	}
 	hint := "or use dumps instead: run iwx-backup create --if-configured on the manager, then run here: iwx-standby promote --force"
-	if p.primary != nil && p.primary.Broken != nil {
+	switch {
+	case p.primary == nil:
+	case p.primary.Broken != nil:
 		hint = acceptLoss
-	} else if p.primary != nil && !p.primary.Alive && p.primary.Settings["version"] == "" { // An earlier version cannot tell what a dead MariaDB has.
+	case !p.primary.Alive && p.primary.Settings["version"] == "": // An earlier version cannot tell what a dead MariaDB has.
 		hint = "or give up any writes that the replica lacks: power the manager off, then run here: iwx-standby promote --fenced"
 	}
-	return fault.Hint(fault.New(fault.Failed, "switchover cancelled, because the databases would not be carried over: %s", fault.Message(err)),
-		"%s", strings.TrimSpace(fault.HintOf(err)+"\n"+hint))
+	err := fault.New(fault.Failed, "switchover cancelled, because the databases would not be carried over: %s", fault.Message(cause))
+	return fault.Hint(err, "%s", strings.TrimSpace(fault.HintOf(cause)+"\n"+hint))
 }
 
 // databases is the part of a promotion that gives the sites their databases. Its faults are warnings: the other sites and the
@@ -202,9 +221,9 @@ func (p *promotion) beginReplica() {
 	p.held = append(p.held, func() { _, _ = p.promoted() }) // A failure elsewhere must not cut it short.
 }
 
-// promoteReplica makes this server's MariaDB the primary, before the sites reach it. An error goes into the
+// makePrimary makes this server's MariaDB the primary, before the sites reach it. An error goes into the
 // result's field failed, since the promotion goes on.
-func (p *promotion) promoteReplica() *databases {
+func (p *promotion) makePrimary() *databases {
 	defer p.AnnounceIfSlow("wait for the replica to apply the changes it has received")()
 	mirror, _ := standby.ReadState(mirrorDir(p.Server)) // without it, all dumps count as later
 	d := &databases{Host: p.Host, current: mirror.Replica, later: map[string]bool{}}
@@ -244,10 +263,10 @@ func FinishReplica(ctx context.Context, s *local.Server) (wasReplica bool, err e
 	return lockReplica(ctx, s, func(r *database.Replica) (bool, error) { return r.FinishPromotion(ctx) })
 }
 
-// takeDatabases gives the sites their databases. finish reports any problem.
-func (p *promotion) takeDatabases() error {
+// promoteReplica gives the sites their databases. finish reports any problem.
+func (p *promotion) promoteReplica() error {
 	err := p.startMail() // it takes longest
-	p.databases = p.promoteReplica()
+	p.databases = p.makePrimary()
 	p.databases.keepLaterDumps()
 	return err
 }
@@ -257,7 +276,7 @@ func (p *promotion) promoteLateReplica() error {
 	if exists, _ := database.ReplicaOf(p.Server).Exists(p.Ctx); !exists { // most managers have none, or no MariaDB
 		return nil
 	}
-	return p.promoteReplica().failed
+	return p.makePrimary().failed
 }
 
 // keepLaterDumps keeps dumps that were made after the replica was last current, under a second name: they may

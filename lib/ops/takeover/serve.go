@@ -203,7 +203,7 @@ func (p *promotion) takeAddresses(profile converge.Document) error {
 	if takeErr == nil {
 		return nil
 	}
-	if err := p.checkQuorum(); err != nil {
+	if err := p.checkQuorumIP(); err != nil {
 		return err
 	}
 	p.Notef("%s; iwx-queued will retry", fault.Message(fmt.Errorf("not all addresses could be taken over: %w", takeErr)))

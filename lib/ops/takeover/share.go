@@ -20,10 +20,10 @@ import (
 	"iwx/lib/sys/systemd"
 )
 
-// takeShares mounts the mirror's copies of the shares and the mailboxes at their paths, after it has
+// mount mounts the mirror's copies of the shares and the mailboxes at their paths, after it has
 // unmounted the old manager's shares. It first loads the manager's settings into p.Config. Repeating it
 // changes nothing.
-func (p *promotion) takeShares() error {
+func (p *promotion) mount() error {
 	config, err := conf.Load(p.Ctx, p.Paths.Config)
 	if err != nil {
 		return err

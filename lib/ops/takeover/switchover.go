@@ -32,17 +32,19 @@ func awaitMirrorLock(ctx context.Context, directory string) (lock io.Closer, err
 	return lock, err
 }
 
-// lockMirror waits until the daemon's run of the mirror has ended, and locks the mirror. The daemon keeps running, or
+// holdMirror waits until the daemon's run of the mirror has ended, and locks the mirror. The daemon keeps running, or
 // the manager would report this server as unreachable.
 //
 // It then waits until the manager is in no earlier switchover, which it shows by accepting the standby's key. That
 // needs the lock too: the manager takes one signed request of a node at a time.
-func (p *promotion) lockMirror() (err error) {
-	if p.client, err = p.ManagerClient(p.Ctx, nil, p.Now); err != nil {
+func (p *promotion) holdMirror() (err error) {
+	p.client, err = p.ManagerClient(p.Ctx, nil, p.Now)
+	if err != nil {
 		return err
 	}
 	p.held = append(p.held, p.client.Close)
-	if p.recipient, err = statebackup.Recipient(p.key); err != nil {
+	p.recipient, err = statebackup.Recipient(p.key)
+	if err != nil {
 		return err
 	}
 	done := p.AnnounceIfSlow("wait for the current run of the mirror")
@@ -53,7 +55,8 @@ func (p *promotion) lockMirror() (err error) {
 		p.offerFailover()
 		lock, err = awaitMirrorLock(p.Ctx, p.known.Spec.Directory)
 	}
-	if done(); err != nil {
+	done()
+	if err != nil {
 		return err
 	}
 	p.held = append(p.held, func() { lock.Close() })
@@ -86,10 +89,13 @@ func (p *promotion) offerFailover() {
 		"iwx-standby promote --fenced")
 }
 
-// beginSwitchover locks the mirror, and fails if the manager would not hand over.
-func (p *promotion) beginSwitchover() error {
-	if err := p.lockMirror(); err != nil || p.known.Missed {
+// lockMirror locks the mirror, and fails if the manager would not hand over.
+func (p *promotion) lockMirror() error {
+	if err := p.holdMirror(); err != nil {
 		return err
+	}
+	if p.known.Missed {
+		return nil
 	}
 	return p.askReady()
 }
@@ -101,10 +107,12 @@ func (p *promotion) copy(what string, mirror standby.Mirror) (err error) {
 	mirror.Open = func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
 		return p.client.Mirror(ctx, p.recipient, share, full)
 	}
-	if p.known.Mirror, err = mirror.Run(p.Ctx, &p.known.Spec); err != nil {
-		err = fault.Hint(err, "%s\nthe manager keeps serving; to try again: iwx-standby promote", cmp.Or(fault.HintOf(err), "check the free space: df "+p.known.Spec.Directory))
+	p.known.Mirror, err = mirror.Run(p.Ctx, &p.known.Spec)
+	if err != nil {
+		hint := cmp.Or(fault.HintOf(err), "check the free space: df "+p.known.Spec.Directory)
+		return fault.Hint(err, "%s\nthe manager keeps serving; to try again: iwx-standby promote", hint)
 	}
-	return err
+	return nil
 }
 
 // copyMost copies the files while the manager still serves them. The first run scans, which also repairs a damaged mirror.
@@ -117,7 +125,8 @@ func (p *promotion) copyMost() error {
 		if err := p.copy("copy the site files", standby.Mirror{Scan: i == 0 && p.known.Until.IsZero()}); err != nil {
 			return err
 		}
-		if took = p.Now().Sub(began); took <= limit {
+		took = p.Now().Sub(began)
+		if took <= limit {
 			return nil
 		}
 	}
@@ -125,8 +134,9 @@ func (p *promotion) copyMost() error {
 		p.Warnf("visitors will wait for about %s while the last files are copied", human.Duration(took.Round(time.Second)))
 		return nil
 	}
-	return fault.Hint(fault.New(fault.Failed, "the downtime would be too long: copying only the changes took %s, more than %s; the manager keeps serving", human.Duration(took.Round(time.Second)), human.Duration(longCopy)),
-		"try again at a quieter time: iwx-standby promote\nor accept that downtime: iwx-standby promote --force")
+	err := fault.New(fault.Failed, "the downtime would be too long: copying only the changes took %s, more than %s; the manager keeps serving",
+		human.Duration(took.Round(time.Second)), human.Duration(longCopy))
+	return fault.Hint(err, "try again at a quieter time: iwx-standby promote\nor accept that downtime: iwx-standby promote --force")
 }
 
 // stopManager asks the manager to stop serving, and unpacks its last backup.
@@ -141,11 +151,12 @@ func (p *promotion) stopManager() error {
 		return err
 	}
 	p.Notef("the manager is handing over; client connections are on hold")
-	if p.handover, err = p.receiveBackup("wait until the manager has stopped", conn, name); err != nil {
+	p.handover, err = p.receiveBackup("wait until the manager has stopped", conn, name)
+	if err != nil {
 		conn.Close()
 		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "check the free space: df "+p.Backups+"\nthen: iwx-standby promote"))
 	}
-	return p.openBackup(name)
+	return p.useBackup(name)
 }
 
 // receiveBackup waits on conn for the manager's backup, and saves it as the file name. what names the step in the
@@ -162,7 +173,8 @@ func (p *promotion) receiveBackup(what string, conn io.ReadWriteCloser, name str
 	}
 	defer os.Remove(file.Name())
 	defer file.Close()
-	if handover, err = standby.Ask(conn, file); err != nil {
+	handover, err = standby.Ask(conn, file)
+	if err != nil {
 		return nil, cmp.Or(p.Ctx.Err(), err)
 	}
 	if err := file.Sync(); err != nil {
