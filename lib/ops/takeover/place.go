@@ -1,11 +1,13 @@
 package takeover
 
 import (
+	"context"
 	"fmt"
 
 	"iwx/lib/cluster"
 	"iwx/lib/ops/queue/catchup"
 	"iwx/lib/ops/setup"
+	"iwx/lib/queue"
 	"iwx/lib/queue/install"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -36,6 +38,61 @@ func warnOfBacklog(here *setup.Host) {
 		here.Warnf("%s", c.Detail)
 		here.Hint(c.Hint)
 	}
+}
+
+// owedCommands are the commands that a manager will run once it is a node. Dry runs show them, because the administrator
+// may have done the same there by hand.
+type owedCommands struct {
+	manager string
+	lines   []string // each with the number of its entry
+}
+
+// readOwed reads them from the state of the manager with that name.
+func readOwed(ctx context.Context, store *state.Store, manager string) (owedCommands, error) {
+	commands := owedCommands{manager: manager}
+	backlog, err := store.Backlog(ctx)
+	if err != nil {
+		return commands, err
+	}
+	owed, err := store.Owed(ctx)
+	if err != nil {
+		return commands, err
+	}
+	add := func(r *queue.Record) error {
+		command, err := queue.DecodeCommand(r.Body)
+		if err != nil {
+			return err
+		}
+		commands.lines = append(commands.lines, fmt.Sprintf("%d  %s", r.Seq, command))
+		return nil
+	}
+	for _, entry := range owed {
+		if entry.Push != nil || entry.Seq == backlog.Begun { // The one that was cut short does not run again.
+			continue
+		}
+		if err := store.Entries(ctx, state.EntryFilter{After: entry.Seq - 1, Last: entry.Seq}, add); err != nil {
+			return commands, err
+		}
+	}
+	return commands, nil
+}
+
+// print lists the commands, and says how to keep one from running. where names the server on which to do that.
+func (o owedCommands) print(here *setup.Host, where string) error {
+	if len(o.lines) == 0 {
+		return nil
+	}
+	count := human.Count(len(o.lines), "command", "commands")
+	if err := here.Printf("as a node, %s would run %s that it has not run yet:\n", o.manager, count); err != nil {
+		return err
+	}
+	for _, line := range o.lines {
+		if err := here.Printf("  %s\n", line); err != nil {
+			return err
+		}
+	}
+	here.Hint(fmt.Sprintf("to mark one as done there, run on %s: iwx-queue done %s N", where, o.manager))
+	return nil
 }
 
 // readPlace returns what this replaced manager has to remember in order to continue where it was.

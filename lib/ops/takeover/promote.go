@@ -61,7 +61,8 @@ type promotion struct {
 	stored state.Takeover // from the phase Installed on
 	key    string         // the standby's, an age identity
 	backup *unpacked
-	saved  string // the copy of this node's former state
+	saved  string       // the copy of this node's former state
+	owed   owedCommands // in the dry run of a switchover
 
 	promoted func() (wasReplica bool, err error) // waits for beginReplica
 
@@ -438,8 +439,12 @@ func (p *promotion) describe() error {
 		p.Warnf("the last run of the mirror took %s; without --force, promote gives up if copying the changes takes more than %s",
 			human.Duration(mirror.Took.Round(time.Second)), human.Duration(longCopy))
 	}
-	return p.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n",
+	err := p.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n",
 		p.known.Manager, data)
+	if err != nil {
+		return err
+	}
+	return p.owed.print(p.Host, "the manager")
 }
 
 // stopDaemon stops iwx-queued, and keeps it from starting until unlock. The unit stays enabled, so that a reboot

@@ -73,13 +73,21 @@ func (p *promotion) tryBackup() error {
 	path := filepath.Join(p.Backups, ".rehearsal")
 	defer os.Remove(path)
 	_, err = p.receiveBackup("rehearse the switchover", conn, path)
-	if conn.Close(); err != nil {
+	conn.Close()
+	if err != nil {
 		return err
 	}
 	u, err := p.unpackBackup(path)
 	if err != nil {
-		return fault.Hint(fmt.Errorf("switchover cancelled, because this server cannot use the manager's backup: %w", err), "%s", fault.HintOf(err))
+		hint := fault.HintOf(err)
+		return fault.Hint(fmt.Errorf("switchover cancelled, because this server cannot use the manager's backup: %w", err), "%s", hint)
+	}
+	if p.known.DryRun {
+		p.owed, err = readOwed(p.Ctx, u.store, u.identity.Name)
 	}
 	u.close()
+	if err != nil {
+		return err
+	}
 	return os.RemoveAll(p.Work)
 }

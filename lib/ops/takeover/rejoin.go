@@ -146,8 +146,16 @@ func (r *rejoining) describe() error {
 		m := r.remountOf(share)
 		r.Printf("would change the mount point %s to %s in %s\n", m.from, m.to, m.fstab)
 	}
-	return r.Printf("would rejoin the cluster as the standby %s, merge the mail and files that only this server has, and keep the rest in %s\n",
+	err := r.Printf("would rejoin the cluster as the standby %s, merge the mail and files that only this server has, and keep the rest in %s\n",
 		r.plan.Name, filepath.Dir(r.plan.Aside))
+	if err != nil || !r.isStillManager() {
+		return err
+	}
+	owed, err := readOwed(r.Ctx, r.Store, r.plan.Name)
+	if err != nil {
+		return err
+	}
+	return owed.print(r.Host, "the new manager")
 }
 
 // successorLimit is how long Rejoin waits for the daemon of a server that has just booted to find its successor.
