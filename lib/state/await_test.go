@@ -57,7 +57,7 @@ func TestNothingIsQueuedMeanwhile(t *testing.T) {
 		"append": func(s *state.Store) error { _, err := s.Append(t.Context(), draft("new")); return err },
 		"many":   func(s *state.Store) error { _, err := s.Append(t.Context(), draft("new"), draft("newer")); return err },
 		"release": func(s *state.Store) error {
-			_, err := s.Release(t.Context(), 1, false)
+			_, err := s.Release(t.Context(), 1, false, nil)
 			return err
 		},
 		"hold": func(s *state.Store) error {

@@ -18,6 +18,9 @@ type Backlog struct {
 	Begun   uint64   // the entry whose outcome is unknown, or 0
 }
 
+// inBacklog is SQL for the numbers in Backlog.Entries.
+const inBacklog = `SELECT value FROM backlog, json_each(entries) WHERE value IS NOT NULL`
+
 // Backlog returns the manager's backlog, which is empty for the server that has founded the cluster.
 func (s *Store) Backlog(ctx context.Context) (Backlog, error) {
 	columns := func(b *Backlog) []any { return []any{&b.Start, &b.Seen, asJSON(&b.Entries), &b.Begun} }
@@ -38,6 +41,14 @@ func (s *Store) SetBacklog(ctx context.Context, backlog Backlog, attempt *Attemp
 		}
 		return t.setBacklog(backlog)
 	})
+}
+
+// Strike removes an entry from the backlog.
+func (b *Backlog) Strike(seq uint64) {
+	b.Entries = slices.DeleteFunc(b.Entries, func(owed uint64) bool { return owed == seq })
+	if b.Begun == seq {
+		b.Begun = 0
+	}
 }
 
 func (t *tx) setBacklog(b Backlog) error {
@@ -173,7 +184,9 @@ func (o *owing) load(ctx context.Context, s *Store) (err error) {
 	if o.past.RanOnManager, err = s.ranOnManager(ctx); err != nil {
 		return err
 	}
-	o.voided, err = getPairs[uint64, bool](ctx, s, `SELECT seq, true FROM void WHERE node IN ('', ?)`, o.term.Server)
+	// A void record from before the start was meant for an earlier installation of this server.
+	o.voided, err = getPairs[uint64, bool](ctx, s, `SELECT seq, true FROM void WHERE node = '' OR node = ? AND record >= ?`,
+		o.term.Server, o.Start)
 	return err
 }
 

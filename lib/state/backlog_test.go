@@ -37,7 +37,7 @@ func (l *namedLog) run(name string, targets queue.Targets) {
 	must(l.t, err)
 	id, err := l.store.Hold(l.t.Context(), state.Held{Targets: targets, Body: body})
 	must(l.t, err)
-	op, err := l.store.Release(l.t.Context(), id, false)
+	op, err := l.store.Release(l.t.Context(), id, false, nil)
 	must(l.t, err)
 	l.names[op.Seq] = name
 }
@@ -159,4 +159,35 @@ func TestPromotedNodeIsNoLongerListed(t *testing.T) {
 	id, err := l.store.Identity(t.Context())
 	must(t, err)
 	equal(t, "ID and start", []any{id.NodeID, id.Start}, []any{"web1", uint64(3)})
+}
+
+// expectStandings checks the standing of each push that touches a path, newest first.
+func (l *namedLog) expectStandings(path string, want ...string) {
+	l.t.Helper()
+	pushes, err := l.store.PushesOf(l.t.Context(), []string{path})
+	must(l.t, err)
+	words := map[state.Standing]string{state.Applied: "applied", state.Withdrawn: "withdrawn", state.Missed: "missed"}
+	var got []string
+	for _, push := range pushes {
+		standing, _, err := l.store.StandingOf(l.t.Context(), push)
+		must(l.t, err)
+		got = append(got, l.names[push.Seq]+" "+words[standing])
+	}
+	equal(l.t, "pushes of "+path, got, want)
+}
+
+func TestStandingOfPushes(t *testing.T) {
+	l := newNamedLog(t)
+	l.push("before it joined", queue.Members(), "/etc/a")
+	l.push("replayed", queue.Members(), "/etc/b")
+	l.push("for another", queue.Nodes("web2"), "/etc/c")
+	l.push("owed", queue.Members(), "/etc/b")
+	l.push("beside", queue.Members(), "/etc-old/a")
+	l.takeOver(state.Backlog{Start: 2, Seen: 5, Entries: []uint64{4}})
+	l.push("own", queue.Members(), "/etc/a")
+
+	l.expectStandings("/etc/a", "own applied", "before it joined missed")
+	l.expectStandings("/etc/b/below", "owed missed", "replayed applied")
+	l.expectStandings("/etc", "own applied", "owed missed", "for another missed", "replayed applied", "before it joined missed")
+	l.expectStandings("/usr")
 }

@@ -22,7 +22,7 @@ func (s *Store) Commands(ctx context.Context, f EntryFilter, next func(*baseline
 		e.Targets, _ = queue.DecodeTargets(r.Targets) // Those of a later version include no node.
 		command, err := queue.DecodeCommand(r.Body)
 		if err == nil {
-			e.Push, e.Argv, e.IsSite = command.Push(), command.Argv, command.Argv[0] == "iwx-site"
+			e.Push, e.IsSite = command.Push(), command.Argv[0] == "iwx-site"
 		}
 		if r.Body != nil && !next(e, voids[r.Seq]) {
 			return errStop

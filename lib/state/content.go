@@ -61,6 +61,8 @@ var contents = [...]content{
 	{table: "term", local: "epoch server", why: "each restore and promotion adds its own to those in the backup"},
 	{table: "backlog", local: "id start seen entries begun", why: "what this server has not run"},
 	{table: "ran_on_manager", carried: "seq"},
+	{table: "pushed", derived: "path seq undone_by recovered", why: "from the pushes in the log"},
+	{table: "baseline_edit", carried: "path seq fingerprint"},
 	{table: "roll", carried: "seq"},
 	{table: "turn", carried: "seq node stage since drained pools left"},
 	{table: "backup", local: "id name size sha256 at standby", why: "its file is on this server; with each backup, the log would go on after what is in it"},

@@ -48,8 +48,9 @@ func (t *tx) helds(where string, args ...any) ([]Held, error) {
 	}, `SELECT id, targets, body, pid, boot, at, child_pid, child FROM held `+where, args...)
 }
 
-// Release moves a held command into the log, and returns its number: from now on the nodes replay it.
-func (s *Store) Release(ctx context.Context, id int64, sensitive bool) (op queue.OpID, err error) {
+// Release moves a held command into the log, and returns its number: from now on the nodes replay it. ran is its attempt
+// on the manager, for the history, or nil if the outcome there is unknown.
+func (s *Store) Release(ctx context.Context, id int64, sensitive bool, ran *Attempt) (op queue.OpID, err error) {
 	return put(ctx, s, func(t *tx) (queue.OpID, error) {
 		h, err := t.takeHeld(id)
 		if err != nil {
@@ -58,6 +59,13 @@ func (s *Store) Release(ctx context.Context, id int64, sensitive bool) (op queue
 		op, err := t.appendNew([]Draft{{Kind: queue.KindCommand, Targets: h.Targets, Body: h.Body, Sensitive: sensitive}})
 		if err != nil {
 			return op, err
+		}
+		if ran != nil {
+			attempt := ran.Attempt
+			attempt.Epoch, attempt.Seq = op.Epoch, op.Seq
+			if _, err := t.saveReported(ran.Node, &attempt); err != nil {
+				return op, err
+			}
 		}
 		return op, t.exec(`INSERT OR IGNORE INTO ran_on_manager VALUES (?)`, op.Seq)
 	})

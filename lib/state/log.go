@@ -50,6 +50,11 @@ func (t *tx) append(drafts []Draft) (first queue.OpID, err error) {
 		if err := t.insertRecord(&r, d.Sensitive, nil); err != nil {
 			return first, err
 		}
+		if d.Kind == queue.KindCommand {
+			if err := t.indexPush(r.Seq, d.Body, false); err != nil {
+				return first, err
+			}
+		}
 		t.conn.capture.appendedSize += len(d.Body) + recordSize
 		if d.Targets.Rolling > 0 {
 			if err := t.openRoll(r.Seq); err != nil {
@@ -282,7 +287,7 @@ func (s *Store) Voids(ctx context.Context, first, last uint64) ([]Void, error) {
 // how many there were. It keeps those that the manager has yet to run.
 func (t *tx) eraseSensitive(seq uint64) (int64, error) {
 	due, err := all(t, column[uint64], `SELECT seq FROM log WHERE sensitive = 1 AND erased = 0 AND seq <= ?
-		AND seq NOT IN (SELECT value FROM backlog, json_each(entries) WHERE value IS NOT NULL)`, seq)
+		AND seq NOT IN (`+inBacklog+`)`, seq)
 	for _, seq := range due {
 		if err == nil {
 			err = t.erase(seq)

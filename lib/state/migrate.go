@@ -16,7 +16,7 @@ import (
 var migrations embed.FS
 
 // Schema is the number of the last migration.
-const Schema = 43
+const Schema = 44
 
 // secondRelease is the schema of the second release. The first one has schema 1, and those between
 // them were not released.
@@ -63,6 +63,9 @@ func (s *Store) migrate(ctx context.Context) error {
 			}
 			if err == nil && version == 39 {
 				err = t.identifyServers()
+			}
+			if err == nil && version == 44 {
+				err = t.indexAllPushes()
 			}
 			t.conn.capture.begin()
 			if err == nil && version > secondRelease {

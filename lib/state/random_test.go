@@ -198,7 +198,7 @@ var steps = []step{
 		return err
 	}},
 	{"release", func(h *history, ctx context.Context) error {
-		_, err := h.s.Release(ctx, h.held(), false)
+		_, err := h.s.Release(ctx, h.held(), false, nil)
 		return err
 	}},
 	{"cancel", func(h *history, ctx context.Context) error { return h.s.Cancel(ctx, h.held()) }},

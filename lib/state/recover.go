@@ -268,6 +268,7 @@ func (r *recovery) withdraw() error {
 		`DELETE FROM epoch WHERE since >= ?1 AND epoch > ?2`,
 		`DELETE FROM log WHERE seq >= ?1`,
 		`DELETE FROM void WHERE record >= ?1`,
+		`DELETE FROM pushed WHERE seq >= ?1`,
 		// A node that has done a removed record has not done the record that gets
 		// its number.
 		`UPDATE node SET status = json_set(status, '$.done', min(coalesce(json_extract(status, '$.done'), 0), ?1 - 1)) WHERE ` + belongs,
@@ -280,6 +281,11 @@ func (r *recovery) insert() error {
 		rec := &r.found.Records[i]
 		if err := r.insertRecord(rec, rec.IsSensitive(), nil); err != nil {
 			return err
+		}
+		if rec.Kind == queue.KindCommand && !rec.IsChange() {
+			if err := r.indexRecovered(rec); err != nil {
+				return err
+			}
 		}
 		if rec.Kind == queue.KindEpoch {
 			if err := r.exec(`INSERT INTO epoch (epoch, since) VALUES (?, ?)`, rec.Epoch, rec.Seq); err != nil {

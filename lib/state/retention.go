@@ -50,7 +50,8 @@ func (t *tx) forgettable(keep time.Duration, now time.Time) (old []uint64, err e
 		settled = `SELECT coalesce(min(coalesce(json_extract(status, '$.done'), 0)), (SELECT max(seq) FROM log), 0) FROM node WHERE ` + belongs
 	}
 	err = t.each(`SELECT seq, targets, body FROM log WHERE kind = ? AND erased = 0 AND body IS NOT NULL
-		AND seq <= (`+settled+`) AND NOT `+isChange+` AND NOT `+forBaseline+` ORDER BY seq`, []any{queue.KindCommand}, func(r *sql.Rows) error {
+		AND seq <= (`+settled+`) AND NOT `+isChange+` AND NOT `+forBaseline+`
+		AND seq NOT IN (`+inBacklog+`) ORDER BY seq`, []any{queue.KindCommand}, func(r *sql.Rows) error {
 		var seq uint64
 		var encoded, body []byte
 		if err := r.Scan(&seq, &encoded, &body); err != nil {

@@ -1,4 +1,4 @@
--- Schema 43, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 44, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -103,6 +103,12 @@ CREATE TABLE ban (
     who TEXT NOT NULL,
     reason TEXT NOT NULL
 ) STRICT, WITHOUT ROWID;
+
+CREATE TABLE baseline_edit (
+    path BLOB PRIMARY KEY,
+    seq INTEGER NOT NULL,
+    fingerprint TEXT NOT NULL
+) STRICT;
 
 CREATE TABLE certificate (
     digest TEXT PRIMARY KEY,
@@ -397,6 +403,14 @@ CREATE TABLE profile_item (
     spec TEXT NOT NULL,
     UNIQUE (kind, name)
 ) STRICT;
+
+CREATE TABLE pushed (
+    path TEXT NOT NULL,
+    seq INTEGER NOT NULL,
+    undone_by INTEGER NOT NULL DEFAULT 0,
+    recovered INTEGER NOT NULL DEFAULT 0,
+    PRIMARY KEY (path, seq)
+) STRICT, WITHOUT ROWID;
 
 CREATE TABLE ran_on_manager (
     seq INTEGER PRIMARY KEY

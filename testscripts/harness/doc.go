@@ -21,9 +21,11 @@
 //	cluster [NAME...]    set up and start the manager at $M and these nodes;
 //	                     web1 gets $W1 and $N1, and so on; the first entry gets number 101
 //	switch-over ROOT     promote the node there, rejoin the old manager as the standby, and set $IWX_ROOT; see roles.go
+//	switch-over -as-is ROOT  the same for the present standby, which may be halted
 //	fail-over ROOT       the same, but the manager is killed first; the cluster needs a second node
 //	push-history SEED    run random pushes and joins on a cluster of web1; IWX_PUSH_SEED overrides the seed
 //	push-history SEED roles  the same with changes of role and replaced nodes, on a cluster of web1 and web2
+//	push-history SEED stale  a history with overlapping pushes and managers that are behind, on the same cluster
 //	account-history      run sequence with such changes, on a cluster of web1 and web2; IWX_SEQUENCE has more flags
 //	record-readings FILE  write what all reading verbs say on the manager to a file; see package readings
 //	same-readings FILE   wait until they say the same again, except for the permitted differences

@@ -41,14 +41,18 @@ func nameOf(ts *testscript.TestScript, root string) string {
 	return strings.TrimSpace(table(ts, "iwx-cluster-setup status -H -o name", "--root", root))
 }
 
-// switchOver is the command "switch-over ROOT". It does what iwx-node reboot --all does at the manager's turn: the
-// node at ROOT takes over, and the old manager rejoins as the standby.
+// switchOver is the command "switch-over [-as-is] ROOT". It does what iwx-node reboot --all does at the manager's turn:
+// the node at ROOT takes over, and the old manager rejoins as the standby. With -as-is, the node is the standby already,
+// and may be behind.
 func switchOver(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) != 1 {
-		ts.Fatalf("usage: switch-over ROOT")
+	isAsIs := len(args) == 2 && args[0] == "-as-is"
+	if neg || len(args) != 1 && !isAsIs {
+		ts.Fatalf("usage: switch-over [-as-is] ROOT")
 	}
-	former, successor := managerRoot(ts), ts.MkAbs(args[0])
-	prepareStandby(ts, successor)
+	former, successor := managerRoot(ts), ts.MkAbs(args[len(args)-1])
+	if !isAsIs {
+		prepareStandby(ts, successor)
+	}
 	end(ts, false, []string{successor})
 	promote(ts, successor)
 	awaitExit(ts, former)
@@ -62,12 +66,23 @@ func failOver(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 1 {
 		ts.Fatalf("usage: fail-over ROOT")
 	}
-	former, successor := managerRoot(ts), ts.MkAbs(args[0])
-	prepareStandby(ts, successor)
-	backUpEarly(ts, successor)
-	awaitMirror(ts, successor)
-	sendSignal(ts, false, []string{"KILL", former})
+	successor := ts.MkAbs(args[0])
+	prepareFailover(ts, successor)
+	sendSignal(ts, false, []string{"KILL", managerRoot(ts)})
 	end(ts, false, []string{successor})
+	replaceDeadManager(ts, successor)
+}
+
+// prepareFailover makes a node the standby, and waits until it has all that it needs without the manager.
+func prepareFailover(ts *testscript.TestScript, root string) {
+	prepareStandby(ts, root)
+	backUpEarly(ts, root)
+	awaitMirror(ts, root)
+}
+
+// replaceDeadManager promotes the standby, and rejoins the old manager. Neither daemon may be running.
+func replaceDeadManager(ts *testscript.TestScript, successor string) {
+	former := managerRoot(ts)
 	promote(ts, successor, "--fenced")
 	completePromotion(ts, successor)
 	awaitNodes(ts, successor, nil, func(string) bool { return true })

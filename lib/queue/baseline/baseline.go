@@ -14,9 +14,8 @@ type Entry struct {
 	queue.OpID
 	Targets queue.Targets
 	Push    *queue.Push // nil: any other command
-	Argv    []string
-	IsSite  bool // the command is iwx's own, for a site, and depends on no particular version of a file
-	Skipped bool // on at least one node
+	IsSite  bool        // the command is iwx's own, for a site, and depends on no particular version of a file
+	Skipped bool        // on at least one node
 }
 
 // Plan finds the pushes that a new node does not need. It gets the entries of the baseline, newest first.

@@ -3,7 +3,6 @@ package install
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -12,13 +11,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"iwx/lib/queue"
 	"iwx/lib/queue/filelint"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
-	"iwx/lib/sys/lists"
 )
 
 // Limits of a push. The list of its items has to fit into the arguments of a program.
@@ -38,14 +37,30 @@ type Reader struct {
 	Shares []string // the paths of the shared storage, for Delete
 	Follow bool     // symbolic links are replaced by their targets
 
-	Items    []queue.Item
-	Findings []filelint.Finding // likely mistakes
+	Items         []queue.Item
+	Findings      []filelint.Finding // likely mistakes
+	LinkedParents []Link             // the directories above the named paths that are symbolic links
 
 	maxFile  int // bytes; 0: MaxEntry
 	size     int64
 	index    map[string]int // of Items, by path
 	uid, gid *uint32        // from Owner
 	names    map[[2]uint32][2]string
+	followed []Link // what was read through a symbolic link, with paths on this machine
+}
+
+// Link is a path that leads to another one.
+type Link struct{ Path, Target string }
+
+// MovedLink returns a path that was read through a symbolic link and now leads elsewhere, or "".
+func (r *Reader) MovedLink() string {
+	for _, link := range r.followed {
+		target, err := filepath.EvalSymlinks(link.Path)
+		if err != nil || target != link.Target {
+			return link.Path
+		}
+	}
+	return ""
 }
 
 // Read adds the named files and directories to Items, with the directories above them.
@@ -83,10 +98,24 @@ func (r *Reader) Read(ctx context.Context, names []string) error {
 				"to push its content, add --follow-links; to create the link: iwx-queue add -- ln -sfn %s %s", queue.Quote(target), queue.Quote(path))
 		}
 		if err := errors.Join(r.addParent(ctx, filepath.Dir(inside)), r.add(ctx, inside)); err != nil {
-			return fault.WithCode(err, fault.Usage)
+			return explainReading(err)
 		}
 	}
+	// Some files would be from before the change and others from after it, such as a certificate and its key.
+	if moved := r.MovedLink(); moved != "" {
+		return fault.Hint(fault.New(fault.Failed, "nothing was queued: the link to %s changed while it was read", moved),
+			"repeat this push")
+	}
 	return nil
+}
+
+// explainReading adds the next step to an error that may come from a change of the files while they are read.
+func explainReading(err error) error {
+	isChange := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ELOOP) || errors.Is(err, syscall.EINVAL)
+	if isChange && fault.HintOf(err) == "" {
+		err = fault.Hint(err, "nothing was queued; correct or remove the link, or repeat this push if the files were just changing")
+	}
+	return fault.WithCode(err, fault.Usage)
 }
 
 func errTooMany() error {
@@ -98,14 +127,34 @@ func (r *Reader) addParent(ctx context.Context, inside string) error {
 	if _, has := r.index[inside]; has || inside == "/" {
 		return nil
 	}
-	info, err := os.Stat(filepath.Join(r.Paths.Root, inside))
-	if err == nil {
-		err = r.addParent(ctx, filepath.Dir(inside))
-	}
+	path := filepath.Join(r.Paths.Root, inside)
+	info, err := os.Stat(path)
 	if err != nil {
 		return err
 	}
+	if err := r.addParent(ctx, filepath.Dir(inside)); err != nil {
+		return err
+	}
+	if err := r.noteLinkedParent(path, inside); err != nil {
+		return err
+	}
 	return r.put(ctx, queue.Item{Kind: queue.ItemParent, Path: inside}, info)
+}
+
+// noteLinkedParent adds a directory to LinkedParents if it is a symbolic link.
+func (r *Reader) noteLinkedParent(path, inside string) error {
+	info, err := os.Lstat(path)
+	if err != nil || info.Mode()&fs.ModeSymlink == 0 {
+		return err
+	}
+	target, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return err
+	}
+	r.followed = append(r.followed, Link{path, target})
+	_, targetInside := filelint.Within(r.Paths.Root, target)
+	r.LinkedParents = append(r.LinkedParents, Link{inside, targetInside})
+	return nil
 }
 
 // add adds a file or a link, or a directory with all that it contains.
@@ -119,9 +168,13 @@ func (r *Reader) add(ctx context.Context, inside string) error {
 		if parent, _ := filepath.EvalSymlinks(filepath.Dir(path)); err == nil && host.Within(parent, target) {
 			err = errors.New("it leads to a directory that contains it")
 		}
-		if path = target; err != nil {
+		if err != nil {
 			return fmt.Errorf("cannot follow %s: %w", inside, err)
 		}
+		if target != path {
+			r.followed = append(r.followed, Link{path, target})
+		}
+		path = target
 	}
 	info, err := os.Lstat(path)
 	if err = errors.Join(err, ctx.Err(), filelint.CheckNotState(r.Paths, path)); err != nil {
@@ -269,35 +322,4 @@ func (r *Reader) namesOf(ctx context.Context, uid, gid uint32) (owner, group str
 	}
 	r.names[[2]uint32{uid, gid}] = [2]string{owner, group}
 	return owner, group, nil
-}
-
-// Rehearse runs the check and the reload of a push on the manager, where the files are already in place. With
-// IfChanged, it reloads only if they differ from the last push that got past this step.
-func Rehearse(paths host.Paths, p *queue.Push, run func(step, line string) error) error {
-	j, err := loadJournal(paths)
-	if err != nil {
-		return err
-	}
-	changed, covers := false, p.Covers()
-	present := lists.Set(lists.Map(p.Items, func(it queue.Item) string { return it.Path }))
-	for path := range j.Pushed {
-		if covers(path) && !present[path] {
-			delete(j.Pushed, path)
-			changed = true
-		}
-	}
-	for _, it := range p.Items {
-		digest := queue.Hash(sha256.Sum256(fmt.Appendf(nil, "%s %o %d %d %s", it.Kind, it.Mode, it.UID, it.GID, it.Content)))
-		if it.Kind != queue.ItemParent && j.Pushed[it.Path] != digest {
-			j.Pushed[it.Path], changed = digest, true
-		}
-	}
-	err = run("check", p.Check)
-	if err == nil && (changed || !p.IfChanged) {
-		err = run("reload", p.Reload)
-	}
-	if err != nil || !changed {
-		return err
-	}
-	return j.save(paths)
 }

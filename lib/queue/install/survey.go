@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -76,21 +77,46 @@ func differenceOf(file string, it queue.Item, attributes Attributes) Difference 
 
 // hasDigest reports whether the content of a regular file has this SHA-256.
 func hasDigest(file string, digest []byte) bool {
+	own := digestOf(file)
+	return own != nil && bytes.Equal(own, digest)
+}
+
+// digestOf returns the SHA-256 of a regular file, or nil if it cannot be read or is larger than a push can be.
+func digestOf(file string) []byte {
 	target, err := filepath.EvalSymlinks(file)
 	if err != nil {
-		return false
+		return nil
 	}
 	f, info, err := openRegular(target)
 	if err != nil {
-		return false
+		return nil
 	}
 	defer f.Close()
-	if info.Size() > MaxEntry { // No push has such a file.
-		return false
+	if info.Size() > MaxEntry {
+		return nil
 	}
 	hash := sha256.New()
-	_, err = io.Copy(hash, f)
-	return err == nil && bytes.Equal(hash.Sum(nil), digest)
+	if _, err := io.Copy(hash, f); err != nil {
+		return nil
+	}
+	return hash.Sum(nil)
+}
+
+// Fingerprint describes what this server has at a path: its type, mode, owner and content. Two calls give the same text
+// unless one of those has changed.
+func (n Node) Fingerprint(path string) string {
+	file := filepath.Join(n.Root, path)
+	link, _ := os.Readlink(file) // Most files are not links.
+	info, err := os.Stat(file)
+	if err != nil {
+		return fmt.Sprintf("none %q", link)
+	}
+	var digest []byte
+	if info.Mode().IsRegular() {
+		digest = digestOf(file)
+	}
+	attributes := attributesOf(info)
+	return fmt.Sprintf("%v %d:%d %x %q", info.Mode(), attributes.UID, attributes.GID, digest, link)
 }
 
 // Additions returns the paths on this server that pushing the files would delete.

@@ -362,3 +362,24 @@ func FuzzLint(f *testing.F) {
 		Check(&queue.Command{Argv: []string{"sudo", a, b, c}}, nil)
 	})
 }
+
+func TestInputs(t *testing.T) {
+	tests := map[string]string{
+		"/root/setup.sh --fast":               "/root/setup.sh",
+		"bash -e /root/setup.sh /tmp/out":     "/root/setup.sh",
+		"sudo -u ann python3 /opt/job.py":     "/opt/job.py",
+		"cd /opt && /root/setup.sh":           "/root/setup.sh",
+		"cp /root/a /root/b /etc":             "/root/a /root/b",
+		"install -m 600 /root/key /etc/key":   "/root/key",
+		"install -d /opt/a /opt/b":            "",
+		"apt-get install -y /root/x.deb curl": "/root/x.deb",
+		"rm -f /root/old":                     "",
+		"touch /root/x && /root/x":            "",
+	}
+	for line, want := range tests {
+		got := strings.Join(Inputs(&queue.Command{Argv: []string{"sh", "-c", line}}), " ")
+		if got != want {
+			t.Errorf("%s: got %q, want %q", line, got, want)
+		}
+	}
+}

@@ -116,14 +116,14 @@ func misplacedFlags(c *cli.Context, command []string) []lint.Finding {
 	return nil
 }
 
-// lintCommands checks the commands for likely mistakes, and asks whether to queue them anyway. where returns the
-// prefix for messages about command i. more adds findings about the first command.
-func lintCommands(c *cli.Context, server *local.Server, yes cli.Yes, commands []*queue.Command, where func(int) string, more ...lint.Finding) error {
-	for i, command := range commands {
-		for _, f := range lint.Check(command, server.Config.Storage.Paths()) {
-			f.Detail = where(i) + f.Detail
-			more = append(more, f)
+// lintCommands checks the commands for likely mistakes, and asks whether to queue them anyway. findings has those that
+// the caller has found.
+func lintCommands(c *cli.Context, server *local.Server, yes cli.Yes, lines []commandLine, findings ...lint.Finding) error {
+	for _, line := range lines {
+		for _, finding := range lint.Check(line.command, server.Config.Storage.Paths()) {
+			finding.Detail = line.prefix() + finding.Detail
+			findings = append(findings, finding)
 		}
 	}
-	return launch.Confirm(c, server, yes, more, true, "queue it anyway?")
+	return launch.Confirm(c, server, yes, findings, true, "queue it anyway?")
 }

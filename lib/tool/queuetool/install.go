@@ -88,17 +88,17 @@ func replayPush(c *cli.Context, parse func(stdin []byte) (*queue.Push, error)) e
 	_, stdout, stderr := c.Streams()
 	return pushes.Receive(c, server, pushes.Delivery{
 		Op: op, Push: push, Stdin: stdin, IsFirstAttempt: c.Getenv("IWX_ATTEMPT") == "1", Out: c.Stdout,
-		Shell: func(line string) error { return shell(c, line, stdout, stderr) },
+		Shell: func(line string) error { return shell(c, line, nil, stdout, stderr) },
 	})
 }
 
-// shell runs the check or the reload of a push, on any server. It does nothing for "". An error has the command's exit
-// code.
-func shell(c *cli.Context, line string, stdout, stderr io.Writer) error {
+// shell runs the check or the reload of a push, on any server, with some more variables. It does nothing for "". An
+// error has the command's exit code.
+func shell(c *cli.Context, line string, variables []string, stdout, stderr io.Writer) error {
 	if line == "" {
 		return nil
 	}
-	command := &queue.Command{Argv: []string{"/bin/sh", "-c", line}, Umask: 0o022, Stdin: []byte{}}
+	command := &queue.Command{Argv: []string{"/bin/sh", "-c", line}, Env: variables, Umask: 0o022, Stdin: []byte{}}
 	code, err := held.Run(c, command, "", stdout, stderr, func(int) {})
 	if err != nil || code == 0 {
 		return err

@@ -1,6 +1,7 @@
 package queuetool
 
 import (
+	"fmt"
 	"io"
 	"os"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/ops/node/adhoc"
+	"iwx/lib/ops/queue/entries"
 	"iwx/lib/ops/queue/pushes"
 	"iwx/lib/queue/install"
 	"iwx/lib/sys/fault"
@@ -31,6 +33,7 @@ type pushVerb struct {
 	Delete    bool           `help:"Also delete what the manager does not have, on the nodes and in the baseline."`
 	Follow    bool           `name:"follow-links" short:"L" help:"Copy the targets of symbolic links instead of the links."`
 	Sensitive bool           `help:"Never display the files, and erase them from the queue once all nodes have them."`
+	Force     bool           `help:"Push even if this manager has missed entries, and so may have older files than the nodes."`
 	Quiet     bool           `short:"q" help:"Print only warnings and errors."`
 	waitFlags
 	cli.Yes
@@ -54,6 +57,11 @@ func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		return printComparison(c, answers, v.JSON)
 	}
+	if !v.Force {
+		if err := draft.CheckSource(c); err != nil {
+			return err
+		}
+	}
 	if err := draft.Prepare(c); err != nil {
 		return err
 	}
@@ -67,10 +75,13 @@ func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 	}
 	if !v.NodesOnly {
-		if err := install.Rehearse(server.Paths, draft.Push, func(step, line string) error { return v.runHere(c, step, line) }); err != nil {
+		variables := entries.Variables(c, server, fmt.Sprintf("p%d", server.Now().UnixMilli()))
+		runHere := func(step, line string) error { return v.runHere(c, step, line, variables) }
+		if err := install.Rehearse(server.Paths, draft.Push, runHere); err != nil {
 			return err
 		}
 	}
+	draft.WarnOfMovedLink()
 	err = queueBatch(c, draft.Batch, v.waitFlags, v.JSON)
 	if fault.CodeOf(err) == fault.Unhealthy && v.Check+v.Reload != "" {
 		return fault.Hint(err, "%s\nif a file is wrong, fix it and repeat this push, which replaces the failed one", fault.HintOf(err))
@@ -82,7 +93,7 @@ func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 // runHere runs the command line of a step on the manager, nothing for "".
-func (v *pushVerb) runHere(c *cli.Context, step, line string) (err error) {
+func (v *pushVerb) runHere(c *cli.Context, step, line string, variables []string) (err error) {
 	_, _, out := c.Streams() // Standard output is for the number.
 	if v.Quiet {
 		// The output is only shown after a failure. Unlike a pipe, a file can stay open in a service that the command starts.
@@ -99,7 +110,7 @@ func (v *pushVerb) runHere(c *cli.Context, step, line string) (err error) {
 		}()
 		out = kept
 	}
-	if err := shell(c, line, out, out); err != nil {
+	if err := shell(c, line, variables, out, out); err != nil {
 		return fault.Hint(fault.New(fault.Failed, "the %s command failed on this server, so nothing was queued: %w", step, err),
 			"fix the file, or use --nodes-only if it is only meant for the nodes")
 	}

@@ -2,11 +2,14 @@ package queuetool
 
 import (
 	"path/filepath"
+	"slices"
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/local/held"
+	"iwx/lib/ops/queue/catchup"
 	"iwx/lib/ops/queue/entries"
+	"iwx/lib/ops/queue/stale"
 	"iwx/lib/queue"
 	"iwx/lib/queue/lint"
 	"iwx/lib/sys/fault"
@@ -61,6 +64,32 @@ func (v *runVerb) Run(c *cli.Context) error {
 		}
 	}
 	command.Umask = uint32(c.Umask)
+	if err := v.confirm(c, batch, command); err != nil {
+		return err
+	}
+	if err := catchup.Warn(c, server); err != nil {
+		return fault.WithCode(err, fault.Internal)
+	}
+
+	recordEdits := v.watchBaseline(c, server)
+	_, stdout, stderr := c.Streams()
+	status, err := batch.RunHereFirst(c, command, func(variables []string, started func(pid int)) (fault.Code, error) {
+		here := *command
+		here.Env = slices.Concat(command.Env, variables)
+		return held.Run(c, &here, v.Cwd, stdout, stderr, started)
+	})
+	if err != nil {
+		return err
+	}
+	if status != 0 {
+		return cli.Exit(status)
+	}
+	recordEdits(batch.First.Seq)
+	return v.waitRun(c, server, batch.First.Seq, batch.First.Seq, batch.Targets)
+}
+
+// confirm settles the command's directory on the nodes, and asks before a command that would probably fail or do harm.
+func (v *runVerb) confirm(c *cli.Context, batch *entries.Batch, command *queue.Command) error {
 	findings := misplacedFlags(c, v.Command)
 	if v.Cwd == "" {
 		missing, err := batch.ShareDirectory(c, command)
@@ -69,19 +98,29 @@ func (v *runVerb) Run(c *cli.Context) error {
 		}
 		findings = append(findings, missing...)
 	}
-	if err := lintCommands(c, server, v.Yes, []*queue.Command{command}, func(int) string { return "" }, findings...); err != nil {
-		return err
+	if !v.Yes.Yes && batch.Server.Config.Queue.Lint {
+		missing, err := batch.MissingInputs(c, command)
+		if err != nil {
+			return err
+		}
+		findings = append(findings, missing...)
 	}
+	return lintCommands(c, batch.Server, v.Yes, []commandLine{{command: command}}, findings...)
+}
 
-	_, stdout, stderr := c.Streams()
-	status, err := batch.RunHereFirst(c, command, func(started func(pid int)) (fault.Code, error) {
-		return held.Run(c, command, v.Cwd, stdout, stderr, started)
-	})
-	if err != nil {
-		return err
+// watchBaseline looks at the baseline's files if the command joins the baseline. The returned function records which of
+// them the command has changed. A failure of either only costs a false note in the status, so it is a warning.
+func (v *runVerb) watchBaseline(c *cli.Context, server *local.Server) (record func(seq uint64)) {
+	if !v.Baseline {
+		return func(uint64) {}
 	}
-	if status != 0 {
-		return cli.Exit(status)
+	watch, err := stale.NewWatch(c, server)
+	return func(seq uint64) {
+		if err == nil {
+			err = watch.Record(c, seq)
+		}
+		if err != nil {
+			c.Warnf("cannot tell which pushed files the command has changed: %s", fault.Message(err))
+		}
 	}
-	return v.waitRun(c, server, batch.First.Seq, batch.First.Seq, batch.Targets)
 }

@@ -279,6 +279,10 @@ func entryStates(f *entries.Fleet, r *queue.Record, t queue.Targets, voids []sta
 		list = append(list, p)
 		delete(last, n.ID)
 	}
+	for _, n := range f.OtherManagers(t, r.OpID, voids) {
+		list = append(list, newReplayed(n, r.Seq, await.VoidOf(voids, n.ID), last[n.ID]))
+		delete(last, n.ID)
+	}
 	members := len(list)
 	for _, a := range last {
 		list = append(list, replayed{Node: a.node, mark: a.outcome(), last: a})
@@ -320,6 +324,8 @@ func newReplayed(n *cluster.Node, seq uint64, void *state.Void, last *tried) rep
 		if n.Status.State == cluster.StateUnknown {
 			p.mark.Text = cluster.StateUnknown
 		}
+	case n.Membership == cluster.Managing && last != nil && last.failure() != "": // A manager does not halt.
+		p.mark = last.outcome()
 	default:
 		p.mark = human.Mark{Text: waits}
 	}

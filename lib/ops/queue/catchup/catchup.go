@@ -134,6 +134,9 @@ func (c *catchUp) prepare(ctx context.Context, overdue []state.OwedEntry) (err e
 // settle runs or skips one entry.
 func (c *catchUp) settle(ctx context.Context, op queue.OpID) error {
 	if slices.Contains(c.Skip, op.Seq) {
+		if err := c.recordSkip(ctx, op.Seq); err != nil {
+			return err
+		}
 		c.Notef("skipped %d", op.Seq)
 		return c.strike(ctx, op.Seq, nil)
 	}
@@ -184,7 +187,7 @@ func (c *catchUp) attempt(ctx context.Context, id attempt.ID, command *queue.Com
 		return found.Result, nil
 	case c.backlog.Begun == id.Seq && !command.Rerun && !c.Retry:
 		return attempt.Result{}, fault.Hint(fault.New(fault.Unhealthy, "entry %d was cut short on this server, and its outcome is unknown", id.Seq),
-			"to run it again: iwx-queue catch-up --retry\nif it has taken effect: iwx-queue catch-up --skip %d", id.Seq)
+			"to run it again: iwx-queue catch-up --retry\nif it has taken effect: iwx-queue done %s %d", c.Identity.Name, id.Seq)
 	}
 	if err := c.runner.Remove(id); err != nil {
 		return attempt.Result{}, err
@@ -204,11 +207,15 @@ func (c *catchUp) attempt(ctx context.Context, id attempt.ID, command *queue.Com
 	return running.Wait(ctx)
 }
 
+// recordSkip writes the void record for an entry that this manager gives up, as iwx-queue skip does for a node.
+func (c *catchUp) recordSkip(ctx context.Context, seq uint64) error {
+	void := queue.Void{Seq: seq, Disposition: queue.Skipped, Who: c.Operator(), Reason: "catch-up --skip", At: c.Now().UnixMilli()}
+	_, err := c.Store.Append(ctx, state.Draft{Kind: queue.KindVoid, Targets: queue.Nodes(c.Identity.NodeID), Body: void.Encode()})
+	return err
+}
+
 // strike removes an entry from the backlog, and adds the attempt that has settled it, if any, to the history.
 func (c *catchUp) strike(ctx context.Context, seq uint64, ended *state.Attempt) error {
-	c.backlog.Entries = slices.DeleteFunc(c.backlog.Entries, func(owed uint64) bool { return owed == seq })
-	if c.backlog.Begun == seq {
-		c.backlog.Begun = 0
-	}
+	c.backlog.Strike(seq)
 	return c.Store.SetBacklog(ctx, c.backlog, ended)
 }

@@ -30,6 +30,11 @@ type Batch struct {
 	Warnings []string          // likewise, even if Quiet is set
 	Quiet    bool              // only warnings are printed
 	First    queue.OpID        // the number of the first entry, once it is queued
+
+	// Append adds the records to the log in place of state.Store.Append, unless it is nil.
+	Append func(ctx context.Context, drafts ...state.Draft) (queue.OpID, error)
+
+	namesManager bool // see RemarkOnManager
 }
 
 // NewBatch returns an empty batch for the audience. It fails if that names an unknown node.
@@ -51,7 +56,11 @@ func (b *Batch) Add(command *queue.Command) error {
 
 // Queue appends the entries to the log in one transaction, wakes the daemon, and says what it has queued.
 func (b *Batch) Queue(ctx context.Context) error {
-	first, err := b.Server.Store.Append(ctx, slices.Concat(b.Drafts, b.Voids)...)
+	appendRecords := b.Append
+	if appendRecords == nil {
+		appendRecords = b.Server.Store.Append
+	}
+	first, err := appendRecords(ctx, slices.Concat(b.Drafts, b.Voids)...)
 	if err != nil {
 		return err
 	}
@@ -83,6 +92,9 @@ func (b *Batch) announce(ctx context.Context, what string) {
 		b.Server.Notef("%s%s", what, b.describeNodes())
 		for _, remark := range b.Remarks {
 			b.Server.Notef("%s", remark)
+		}
+		if b.namesManager {
+			b.Server.Notef("%s", b.remarkOnManager())
 		}
 	}
 	b.Server.WarnAll(b.Warnings)

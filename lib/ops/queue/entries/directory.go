@@ -2,20 +2,14 @@ package entries
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
-	"iwx/lib/cluster"
-	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/queue"
 	"iwx/lib/queue/lint"
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/human"
-	"iwx/lib/sys/lists"
 )
 
 // ShareDirectory gives a command of iwx-queue run the current directory if it depends on that, so that it means the same
@@ -33,24 +27,13 @@ func (b *Batch) ShareDirectory(ctx context.Context, command *queue.Command) ([]l
 	if !atomicfile.Exists(path) { // the command creates it
 		path = dir
 	}
-
-	// A node that is behind may still get the file from an earlier entry.
-	last, err := b.Server.Store.LastEntry(ctx)
-	current := lists.Filter(b.Nodes, func(n cluster.Node) bool { return n.Settled(last) })
-	if err != nil || current == nil {
+	nodes, err := b.lacking(ctx, "-d", dir, "-a", "-e", path)
+	if err != nil || nodes == "" {
 		return nil, err
 	}
-	answers, err := adhoc.Ask(ctx, b.Server, current, 5*time.Second, nil, "test", "-d", dir, "-a", "-e", path)
-	lacking := lists.Filter(answers, func(a adhoc.Answer) bool { return a.Outcome == cluster.OutcomeFailed && a.Code == 1 })
-	if err != nil || lacking == nil {
-		return nil, err
-	}
-	names := human.JoinAtMost(lists.Map(lacking, func(a adhoc.Answer) string { return a.Server }), 12)
-	return []lint.Finding{{
-		Name:   "cwd",
-		Detail: fmt.Sprintf("%s is missing on %s, where the command would probably fail", queue.Quote(path), names),
-		Remedy: "if the command does not need it, add --cwd /\nto copy it first: iwx-queue push " + queue.Quote(path),
-	}}, nil
+	finding := missingOn(path, nodes)
+	finding.Remedy = "if the command does not need it, add --cwd /\n" + finding.Remedy
+	return []lint.Finding{finding}, nil
 }
 
 // relativeName returns a file in the current directory that the command line names or implies, or "". It also looks

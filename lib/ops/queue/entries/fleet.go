@@ -27,6 +27,7 @@ type Fleet struct {
 
 	managers []cluster.Node // the manager, and one that has not rejoined yet; they were nodes for earlier entries
 	terms    cluster.Terms
+	overdue  map[uint64]string // the entries that the manager has missed, with its ID
 }
 
 // LoadFleet returns the selected nodes among those that this server knows. A node knows only itself.
@@ -53,15 +54,19 @@ func LoadFleet(ctx context.Context, server *local.Server, selection cluster.Sele
 	return fleet, err
 }
 
-// loadManagers reads the managers that have been nodes before. Until their terms began, they have done what they do not owe.
+// loadManagers reads the managers. They have done what they do not owe.
 func (f *Fleet) loadManagers(ctx context.Context, server *local.Server) (err error) {
-	if f.terms, err = server.Store.Terms(ctx); err != nil || len(f.terms) < 2 {
+	if f.terms, err = server.Store.Terms(ctx); err != nil || len(f.terms) == 0 {
 		return err
 	}
 	if f.managers, err = server.Store.Managers(ctx); err != nil {
 		return err
 	}
 	overdue, err := server.Store.Overdue(ctx)
+	f.overdue = map[uint64]string{}
+	for _, entry := range overdue {
+		f.overdue[entry.Seq] = server.Identity.NodeID
+	}
 	for i := range f.managers {
 		manager := &f.managers[i]
 		manager.Status = cluster.Status{Done: f.Head, Head: f.Head}
@@ -96,6 +101,20 @@ func (f *Fleet) Recipients(targets queue.Targets, op queue.OpID) (servers []*clu
 	}
 	if len(f.managers) > 0 {
 		slices.SortFunc(servers, func(a, b *cluster.Node) int { return strings.Compare(a.Name, b.Name) })
+	}
+	return servers
+}
+
+// OtherManagers returns the managers that are not among the Recipients of an entry, but have missed it, or have had it
+// skipped or marked as done. voids are the entry's void records.
+func (f *Fleet) OtherManagers(targets queue.Targets, op queue.OpID, voids []state.Void) (servers []*cluster.Node) {
+	recipients := f.Recipients(targets, op)
+	for i := range f.managers {
+		n := &f.managers[i]
+		hasVoid := slices.ContainsFunc(voids, func(v state.Void) bool { return v.Node == n.ID })
+		if (hasVoid || f.overdue[op.Seq] == n.ID) && !slices.Contains(recipients, n) {
+			servers = append(servers, n)
+		}
 	}
 	return servers
 }

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/local/held"
 	"iwx/lib/queue"
@@ -15,14 +16,17 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/process"
+	"iwx/lib/sys/wait"
 )
 
-// RunHereFirst runs a command on this server, and queues it for the batch's nodes if it succeeds. run starts it, calls
-// started with its process ID, and returns its exit code. If RunHereFirst returns an exit code other than 0, it has said
-// why nothing was queued.
+// RunHereFirst runs a command on this server, and queues it for the batch's nodes if it succeeds. run starts it with the
+// given variables, calls started with its process ID, and returns its exit code. If RunHereFirst returns an exit code
+// other than 0, it has said why nothing was queued.
 //
 // The command is held while it runs, so that it is not lost in a crash.
-func (b *Batch) RunHereFirst(ctx context.Context, command *queue.Command, run func(started func(pid int)) (fault.Code, error)) (fault.Code, error) {
+func (b *Batch) RunHereFirst(ctx context.Context, command *queue.Command,
+	run func(variables []string, started func(pid int)) (fault.Code, error),
+) (fault.Code, error) {
 	server := b.Server
 	body, err := command.Encode()
 	if err != nil {
@@ -36,7 +40,9 @@ func (b *Batch) RunHereFirst(ctx context.Context, command *queue.Command, run fu
 		server.Notef("running on this server (%s) first, then on %s; iwx-queue add leaves out the manager", server.Identity.Name, NameList(b.Nodes))
 	}
 	detached := context.WithoutCancel(ctx) // The outcome is saved even if a signal has ended the command.
-	status, err := run(func(pid int) {
+	variables := Variables(ctx, server, HeldName(id))
+	began, took := server.Now(), wait.Stopwatch()
+	status, err := run(variables, func(pid int) {
 		// The command can outlive this process. Save its own, so that nobody releases it before it ends.
 		if err := server.Store.Started(detached, id, pid, held.ProcessKey(pid)); err != nil {
 			server.Warnf("cannot record the process ID of %s: %v", HeldName(id), err)
@@ -71,7 +77,11 @@ func (b *Batch) RunHereFirst(ctx context.Context, command *queue.Command, run fu
 	}
 
 	// After a success, it gets its number in the queue.
-	b.First, err = server.Store.Release(detached, id, command.Sensitive)
+	ran := &state.Attempt{Node: server.Identity.NodeID, Attempt: cluster.Attempt{
+		Attempt: 1, Outcome: cluster.OutcomeDone,
+		Started: began.UnixMilli(), Ended: server.Now().UnixMilli(), Duration: took().Microseconds(),
+	}}
+	b.First, err = server.Store.Release(detached, id, command.Sensitive, ran)
 	if err != nil {
 		return 0, fault.Hint(fault.New(fault.Internal, "the command succeeded here but could not be queued for the nodes: %w", err),
 			"once that is fixed: iwx-queue release %s", HeldName(id))
@@ -91,7 +101,7 @@ func Release(ctx context.Context, server *local.Server, id int64) (queue.OpID, q
 	if err != nil {
 		return queue.OpID{}, queue.Targets{}, err
 	}
-	op, err := server.Store.Release(ctx, h.ID, command.Sensitive)
+	op, err := server.Store.Release(ctx, h.ID, command.Sensitive, nil)
 	if err != nil {
 		return queue.OpID{}, queue.Targets{}, err
 	}

@@ -23,18 +23,20 @@ type Name struct {
 
 // parseEntry reads the name of an entry: "42", "1:42" with its epoch, or "h1" for a held command.
 func parseEntry(s string) (Name, error) {
-	if number, isHeld := strings.CutPrefix(s, "h"); isHeld {
-		id, err := strconv.ParseInt(number, 10, 64)
-		if err == nil && id > 0 {
-			return Name{Held: id}, nil
-		}
-	} else if strings.Contains(s, ":") {
+	number, isHeld := strings.CutPrefix(s, "h")
+	if !isHeld && strings.Contains(s, ":") {
 		op, err := queue.ParseOpID(s)
 		return Name{Seq: op.Seq, Epoch: op.Epoch}, err
-	} else if seq, err := strconv.ParseUint(s, 10, 63); err == nil && seq > 0 {
-		return Name{Seq: seq}, nil
 	}
-	return Name{}, fault.Hint(fault.New(fault.Usage, "invalid entry %q: expected 42, 42-45, h1 (a held command) or 1:42 (with an epoch)", s), "iwx-queue list")
+	value, err := strconv.ParseUint(number, 10, 63)
+	if err != nil || value == 0 {
+		const expected = "42, 42-45, h1 (a held command) or 1:42 (with an epoch)"
+		return Name{}, fault.Hint(fault.New(fault.Usage, "invalid entry %q: expected %s", s, expected), "iwx-queue list")
+	}
+	if isHeld {
+		return Name{Held: int64(value)}, nil
+	}
+	return Name{Seq: value}, nil
 }
 
 // ParseRange reads an entry or a range: "42-45", "1:42-45" or "h1-h3". It returns the first and the last entry.
@@ -44,57 +46,92 @@ func ParseRange(s string) (first, last Name, err error) {
 		first, err = parseEntry(s)
 		return first, first, err
 	}
-	if first, err = parseEntry(from); err != nil {
+	first, err = parseEntry(from)
+	if err != nil {
 		return first, last, err
 	}
-	if last, err = parseEntry(to); err != nil {
+	last, err = parseEntry(to)
+	if err != nil {
 		return first, last, err
 	}
 	last.Epoch = cmp.Or(last.Epoch, first.Epoch)
-	switch {
-	case (first.Held == 0) != (last.Held == 0) || last.Seq < first.Seq || last.Held < first.Held || last.Epoch != first.Epoch:
-		err = fault.New(fault.Usage, "invalid range %q: expected the lower number first, as in 42-45, 1:42-45 or h1-h3", s)
-	case last.Seq-first.Seq >= MaxBatch:
-		err = fault.New(fault.Usage, "the range %s exceeds the limit of %d entries", s, MaxBatch)
+	isSameKind := (first.Held == 0) == (last.Held == 0) && last.Epoch == first.Epoch
+	isAscending := first.Seq <= last.Seq && first.Held <= last.Held
+	if !isSameKind || !isAscending {
+		return first, last, fault.New(fault.Usage,
+			"invalid range %q: expected the lower number first, as in 42-45, 1:42-45 or h1-h3", s)
 	}
-	return first, last, err
+	if last.Seq-first.Seq >= MaxBatch {
+		return first, last, fault.New(fault.Usage, "the range %s exceeds the limit of %d entries", s, MaxBatch)
+	}
+	return first, last, nil
 }
 
 // Find returns the entries that an argument names, in order, and at least one. From a range it omits the records
 // that are not commands, and the held commands that are gone.
-func Find(ctx context.Context, server *local.Server, s string) (names []Name, err error) {
+func Find(ctx context.Context, server *local.Server, s string) ([]Name, error) {
 	first, last, err := ParseRange(s)
-	if err != nil || first == last {
-		return []Name{first}, err
+	if err != nil {
+		return nil, err
 	}
+	if first == last {
+		return []Name{first}, nil
+	}
+	inRange := commandsInRange
 	if first.Held != 0 {
-		var helds []state.Held
-		helds, err = server.Store.HeldCommands(ctx)
-		for _, h := range helds {
-			if first.Held <= h.ID && h.ID <= last.Held {
-				names = append(names, Name{Held: h.ID})
-			}
+		inRange = heldInRange
+	}
+	names, err := inRange(ctx, server, first, last)
+	if err != nil {
+		return nil, err
+	}
+	if names == nil {
+		return nil, fault.Hint(fault.New(fault.Failed, "there are no entries in the range %s", s), "iwx-queue list --all")
+	}
+	return names, nil
+}
+
+// heldInRange returns the held commands from first to last.
+func heldInRange(ctx context.Context, server *local.Server, first, last Name) ([]Name, error) {
+	commands, err := server.Store.HeldCommands(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var names []Name
+	for _, h := range commands {
+		if first.Held <= h.ID && h.ID <= last.Held {
+			names = append(names, Name{Held: h.ID})
 		}
-	} else if _, _, err = FindRecord(ctx, server, last); err == nil {
-		filter := state.EntryFilter{Kind: queue.KindCommand, After: first.Seq - 1, Last: last.Seq}
-		err = server.Store.Entries(ctx, filter, func(r *queue.Record) error {
-			names = append(names, Name{Seq: r.Seq, Epoch: first.Epoch})
-			return nil
-		})
 	}
-	if err == nil && names == nil {
-		err = fault.Hint(fault.New(fault.Failed, "there are no entries in the range %s", s), "iwx-queue list --all")
+	return names, nil
+}
+
+// commandsInRange returns the commands of the log from first to last. It fails if the log ends before last.
+func commandsInRange(ctx context.Context, server *local.Server, first, last Name) ([]Name, error) {
+	if _, _, err := FindRecord(ctx, server, last); err != nil {
+		return nil, err
 	}
+	var names []Name
+	filter := state.EntryFilter{Kind: queue.KindCommand, After: first.Seq - 1, Last: last.Seq}
+	err := server.Store.Entries(ctx, filter, func(r *queue.Record) error {
+		names = append(names, Name{Seq: r.Seq, Epoch: first.Epoch})
+		return nil
+	})
 	return names, err
 }
 
 // Each calls do for each entry that an argument names, until that fails.
 func Each(ctx context.Context, server *local.Server, s string, do func(Name) error) error {
 	names, err := Find(ctx, server, s)
-	for i := 0; err == nil && i < len(names); i++ {
-		err = do(names[i])
+	if err != nil {
+		return err
 	}
-	return err
+	for _, name := range names {
+		if err := do(name); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // HeldName returns the name of a held command, such as "h1".

@@ -3,7 +3,6 @@ package entries
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"iwx/lib/cluster"
 	"iwx/lib/local"
@@ -22,39 +21,26 @@ type PassOptions struct {
 	Yes    bool              // do not ask
 }
 
-// Pass lets nodes continue without running some entries, as iwx-queue skip and done do. After a confirmation, it writes
+// Pass lets servers continue without running some entries, as iwx-queue skip and done do. After a confirmation, it writes
 // the void records for that.
 func Pass(ctx context.Context, server *local.Server, o PassOptions) error {
-	verb := "skip"
-	if o.As == queue.Completed {
-		verb = "mark as done"
-	}
-	nodes, err := SelectNodes(ctx, server, o.Nodes)
+	nodes, names, err := o.selectEntries(ctx, server)
 	if err != nil {
 		return err
 	}
-	var names []Name
-	if o.Entry != "" {
-		names, err = Find(ctx, server, o.Entry)
-	} else if nodes, err = haltedAmong(nodes, o.Nodes); err == nil {
-		halting := HaltingEntries(nodes)
-		names = lists.Map(lists.Unique(halting), func(seq uint64) Name { return Name{Seq: seq} })
-	}
+	owed, err := owedByManager(ctx, server, nodes)
 	if err != nil {
 		return err
 	}
-	if names[0].Held != 0 {
-		return fault.Hint(fault.New(fault.Failed, "%s is held: it is not queued for any node yet", o.Entry), "iwx-queue cancel %s", o.Entry)
-	}
-
 	var list []Voiding
 	var remarks []error
 	for _, name := range names {
-		one, passed, err := o.plan(ctx, server, name, nodes)
+		one, leftOut, err := o.plan(ctx, server, name, nodes, owed)
 		if err != nil {
 			return err
 		}
-		if remarks = append(remarks, passed...); one.Nodes != nil {
+		remarks = append(remarks, leftOut...)
+		if one.Nodes != nil {
 			list = append(list, one)
 		}
 	}
@@ -67,34 +53,60 @@ func Pass(ctx context.Context, server *local.Server, o PassOptions) error {
 	if list == nil {
 		return nil
 	}
-	entries, affected := DescribeVoidings(list)
-	if len(list) == 1 && len(affected) == 1 {
-		err = o.ask(server, &affected[0], &list[0], verb)
-	} else {
-		err = server.Confirm(o.Yes, "%s %s on %s?", verb, entries, NameList(affected))
-	}
-	if err != nil {
+	if err := o.confirm(server, list); err != nil {
 		return err
 	}
 	if err := appendVoids(ctx, server, list, o.As, o.Reason); err != nil {
 		return err
 	}
-	server.Notef("marked %s as %s on %s", entries, o.As, NameList(affected))
-	for _, one := range list {
-		if one.Targets.Scope == queue.ScopeBaseline {
-			server.Notef("all nodes have skipped push %d, so it is no longer in the baseline", one.Seq)
-		}
-	}
-	for _, n := range affected {
-		if b := n.Status.Blocked; b != nil && b.Hung != nil && slices.ContainsFunc(list, func(v Voiding) bool { return v.Seq == b.Seq }) {
-			server.Notef("%s will continue once the unkillable process has exited: free the resource it is waiting for, or reboot the server", n.Name)
-		}
-	}
-	return nil
+	o.report(server, list)
+	return strikeFromBacklog(ctx, server.Store, server.Identity.NodeID, list)
 }
 
-// plan returns the void record of one entry for those of the nodes that need it, and why it passes over others.
-func (o PassOptions) plan(ctx context.Context, server *local.Server, name Name, nodes []cluster.Node) (one Voiding, passed []error, err error) {
+// selectEntries returns the servers and the entries that the options name.
+func (o PassOptions) selectEntries(ctx context.Context, server *local.Server) ([]cluster.Node, []Name, error) {
+	nodes, err := selectServers(ctx, server, o.Nodes)
+	if err != nil {
+		return nil, nil, err
+	}
+	if o.Entry == "" {
+		return haltsOf(nodes, o.Nodes)
+	}
+	names, err := Find(ctx, server, o.Entry)
+	if err != nil {
+		return nil, nil, err
+	}
+	if names[0].Held != 0 {
+		return nil, nil, fault.Hint(fault.New(fault.Failed, "%s is held: it is not queued for any node yet", o.Entry),
+			"iwx-queue cancel %s", o.Entry)
+	}
+	return nodes, names, nil
+}
+
+// haltsOf returns the halted ones of the selected nodes, and the entries at which they have halted.
+func haltsOf(nodes []cluster.Node, selection cluster.Selection) ([]cluster.Node, []Name, error) {
+	for _, n := range nodes {
+		if n.Membership == cluster.Managing {
+			return nil, nil, fault.Hint(fault.New(fault.Usage, "%s is a manager, which does not halt: name the entry too", n.Name),
+				"to find it: iwx-queue catch-up --dry-run, or iwx-queue list --baseline")
+		}
+	}
+	halted, err := haltedAmong(nodes, selection)
+	if err != nil {
+		return nil, nil, err
+	}
+	var names []Name
+	for _, seq := range lists.Unique(HaltingEntries(halted)) {
+		names = append(names, Name{Seq: seq})
+	}
+	return halted, names, nil
+}
+
+// plan returns the void record of one entry for those of the servers that need it, and why it leaves out others. owed
+// has the entries that this manager has yet to run.
+func (o PassOptions) plan(ctx context.Context, server *local.Server, name Name, nodes []cluster.Node,
+	owed map[uint64]bool,
+) (one Voiding, leftOut []error, err error) {
 	find := FindCommand
 	if o.Entry == "" {
 		find = FindRecord
@@ -104,25 +116,67 @@ func (o PassOptions) plan(ctx context.Context, server *local.Server, name Name, 
 		return one, nil, err
 	}
 	voids, err := server.Store.Voids(ctx, r.Seq, r.Seq)
+	if err != nil {
+		return one, nil, err
+	}
 	one = Voiding{Seq: r.Seq, Line: CommandLine(r.Body)}
 	for _, n := range nodes {
-		switch void := await.VoidOf(voids, n.ID); {
+		void := await.VoidOf(voids, n.ID)
+		isManager := n.ID == server.Identity.NodeID
+		switch {
 		case o.Entry == "" && n.Status.Blocked.Seq != r.Seq:
 		case !targets.Include(n.ID, n.Start, r.Seq):
-			passed = append(passed, fault.New(fault.Failed, "entry %d is not for node %s", r.Seq, n.Name))
+			leftOut = append(leftOut, fault.New(fault.Failed, "entry %d is not for node %s", r.Seq, n.Name))
 		case void != nil:
 			server.Notef("entry %d is already %s on %s, %s", r.Seq, void.Disposition, n.Name, DescribeVoid(void))
+		case isManager && !owed[r.Seq]:
+			remark := fault.New(fault.Failed, "entry %d is not one that the manager %s has yet to run", r.Seq, n.Name)
+			leftOut = append(leftOut, fault.Hint(remark, "iwx-queue show %d", r.Seq))
 		case n.Settled(r.Seq):
-			passed = append(passed, fault.Hint(fault.New(fault.Failed, "node %s has already finished entry %d", n.Name, r.Seq), "iwx-queue show %d", r.Seq))
+			remark := fault.New(fault.Failed, "node %s has already finished entry %d", n.Name, r.Seq)
+			leftOut = append(leftOut, fault.Hint(remark, "iwx-queue show %d", r.Seq))
 		default:
 			one.Nodes = append(one.Nodes, n)
 		}
 	}
 	one.Targets = queue.Nodes(lists.Map(one.Nodes, NodeID)...)
-	if err == nil && o.As == queue.Skipped && targets.Scope == queue.ScopeBaseline && PushOf(r) != nil {
+	if o.As == queue.Skipped && targets.Scope == queue.ScopeBaseline && PushOf(r) != nil {
 		err = one.ExtendToBaseline(ctx, server)
 	}
-	return one, passed, err
+	return one, leftOut, err
+}
+
+// confirm asks whether to write the void records.
+func (o PassOptions) confirm(server *local.Server, list []Voiding) error {
+	verb := "skip"
+	if o.As == queue.Completed {
+		verb = "mark as done"
+	}
+	entries, affected := DescribeVoidings(list)
+	if len(list) == 1 && len(affected) == 1 {
+		return o.ask(server, &affected[0], &list[0], verb)
+	}
+	return server.Confirm(o.Yes, "%s %s on %s?", verb, entries, NameList(affected))
+}
+
+// report says what the void records have changed.
+func (o PassOptions) report(server *local.Server, list []Voiding) {
+	entries, affected := DescribeVoidings(list)
+	server.Notef("marked %s as %s on %s", entries, o.As, NameList(affected))
+	voided := map[uint64]bool{}
+	for _, one := range list {
+		voided[one.Seq] = true
+		if one.Targets.Scope == queue.ScopeBaseline {
+			server.Notef("all nodes have skipped push %d, so it is no longer in the baseline", one.Seq)
+		}
+	}
+	for _, n := range affected {
+		blocked := n.Status.Blocked
+		if blocked != nil && blocked.Hung != nil && voided[blocked.Seq] {
+			server.Notef("%s will continue once the unkillable process has exited: "+
+				"free the resource it is waiting for, or reboot the server", n.Name)
+		}
+	}
 }
 
 // ask shows the entry and its state on the node, and asks for confirmation.

@@ -3,7 +3,6 @@ package pushes
 import (
 	"cmp"
 	"context"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -63,8 +62,10 @@ type Draft struct {
 	Push *queue.Push
 
 	options  Options
-	findings []filelint.Finding // about the files
-	known    baseline.Files     // what the baseline has at the pushed paths; set by Prepare
+	files    *install.Reader
+	readAt   uint64         // the end of the log before the files were read
+	known    baseline.Files // what the baseline has at the pushed paths; set by Prepare
+	mistakes []lint.Finding // serious ones, beside those that the reader has found; set by Prepare
 }
 
 // Read reads the files of a push on the manager. It changes nothing.
@@ -77,10 +78,12 @@ func Read(ctx context.Context, server *local.Server, o Options) (*Draft, error) 
 		return nil, err
 	}
 	batch.Quiet = o.Quiet
-	files := install.Reader{
-		Paths: server.Paths, Mode: o.Mode, Owner: o.Owner, Delete: o.Delete, Follow: o.Follow, Shares: server.Config.Storage.Paths(),
+	head, err := server.Store.Head(ctx)
+	if err != nil {
+		return nil, err
 	}
-	if err := files.Read(ctx, o.Names); err != nil {
+	files, err := readFiles(ctx, server, o)
+	if err != nil {
 		return nil, err
 	}
 	push := &queue.Push{
@@ -92,7 +95,18 @@ func Read(ctx context.Context, server *local.Server, o Options) (*Draft, error) 
 			return nil, err
 		}
 	}
-	return &Draft{Batch: batch, Push: push, options: o, findings: files.Findings}, nil
+	draft := &Draft{Batch: batch, Push: push, options: o, files: files, readAt: head.Seq}
+	batch.Append = draft.appendIfNewest
+	return draft, nil
+}
+
+// readFiles reads the files that the options name.
+func readFiles(ctx context.Context, server *local.Server, o Options) (*install.Reader, error) {
+	files := &install.Reader{
+		Paths: server.Paths, Shares: server.Config.Storage.Paths(),
+		Mode: o.Mode, Owner: o.Owner, Delete: o.Delete, Follow: o.Follow,
+	}
+	return files, files.Read(ctx, o.Names)
 }
 
 // Compare asks the nodes what the push would change there.
@@ -110,14 +124,15 @@ func (d *Draft) Prepare(ctx context.Context) error {
 	if err := addEntries(d.Batch, d.Push, d.options.Timeout, d.options.Sensitive); err != nil {
 		return err
 	}
-	warnOfLinks(d.Server, d.Push)
-	return nil
+	d.warnOfLinks()
+	return d.checkLinkedParents(ctx)
 }
 
 // Mistakes returns the likely mistakes in the push. If they are serious, a script must not continue without --yes.
 func (d *Draft) Mistakes() (found []lint.Finding, serious bool) {
-	found = lists.Map(d.findings, func(f filelint.Finding) lint.Finding { return lint.Finding(f) })
-	serious = found != nil
+	found = lists.Map(d.files.Findings, func(f filelint.Finding) lint.Finding { return lint.Finding(f) })
+	found = append(found, d.mistakes...)
+	serious = len(found) > 0
 	managed := lists.Filter(d.Push.Items, func(it queue.Item) bool {
 		return it.Kind != queue.ItemParent && filelint.Managed(it.Path, it.Content)
 	})
@@ -171,26 +186,4 @@ func addEntries(b *entries.Batch, push *queue.Push, timeout *time.Duration, sens
 		}
 	}
 	return nil
-}
-
-// warnOfLinks warns if symbolic links lead to files that are not pushed with them.
-func warnOfLinks(server *local.Server, push *queue.Push) {
-	var outside []string
-	covers := push.Covers()
-	for _, it := range push.Items {
-		if it.Kind != queue.ItemLink {
-			continue
-		}
-		target := string(it.Content)
-		if !filepath.IsAbs(target) {
-			target = filepath.Join(filepath.Dir(it.Path), target)
-		}
-		if !covers(filepath.Clean(target)) {
-			outside = append(outside, queue.Quote(it.Path))
-		}
-	}
-	if outside != nil {
-		server.Warnf("these symbolic links are copied without their targets: %s", human.JoinAtMost(outside, 3))
-		server.Hint("to copy the targets instead, add --follow-links")
-	}
 }

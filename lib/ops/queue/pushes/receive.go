@@ -81,29 +81,35 @@ func installOrFallBack(ctx context.Context, server *local.Server, d Delivery) er
 	fallback := sync.OnceValue(func() *baseline.Fallback { return findFallback(ctx, server, op, push) })
 
 	// A retry goes straight to the correction, since the check may have run into the time limit.
-	var err error
+	var failure error
 	if d.IsFirstAttempt || fallback().Correction == nil {
-		if err = node.Install(ctx, op, push, d.Shell, d.Out); err == nil || ctx.Err() != nil {
-			return err
+		failure = node.Install(ctx, op, push, d.Shell, d.Out)
+		if failure == nil || ctx.Err() != nil {
+			return failure
 		}
 	}
-	if e := fallback().Correction; e != nil {
-		server.Printf("installing entry %d in place of this push\n", e.Seq)
-		if err = node.Install(ctx, e.OpID, e.Push, d.Shell, d.Out); err == nil || slices.Contains(e.Push.Corrects, op.Seq) {
-			return err
+	if correction := fallback().Correction; correction != nil {
+		server.Printf("installing entry %d in place of this push\n", correction.Seq)
+		failure = node.Install(ctx, correction.OpID, correction.Push, d.Shell, d.Out)
+		isExplicit := slices.Contains(correction.Push.Corrects, op.Seq)
+		if failure == nil || isExplicit {
+			return failure
 		}
 	}
-	switch remainder, obsolete := fallback().Remainder(); {
-	case !fallback().Inherited || ctx.Err() != nil:
-	case obsolete: // Commands may still need the files.
+	if !fallback().Inherited || ctx.Err() != nil {
+		return failure
+	}
+	remainder, isObsolete := fallback().Remainder()
+	if isObsolete { // Commands may still need the files.
 		server.Printf("this push is superseded, so its files are installed without the check and the reload\n")
 		push.Check, push.Reload = "", ""
 		return node.Install(ctx, op, push, d.Shell, d.Out)
-	case remainder != nil:
-		server.Printf("trying again with the newest version of each file\n")
-		return node.Install(ctx, op, remainder, d.Shell, d.Out)
 	}
-	return err
+	if remainder == nil {
+		return failure
+	}
+	server.Printf("trying again with the newest version of each file\n")
+	return node.Install(ctx, op, remainder, d.Shell, d.Out)
 }
 
 // findFallback reads the entries that follow a push. If the log cannot be read, there is no fallback.

@@ -20,10 +20,11 @@ const maxNamed = 10
 // describe returns one condition for the findings that have the same cause and come from the same push.
 func describe(root string, findings []finding) (list []condition.Condition) {
 	type group struct {
-		seq   uint64
-		cause cause
+		seq       uint64
+		cause     cause
+		withdrawn uint64
 	}
-	groupOf := func(f finding) group { return group{f.origin.Seq, f.cause} }
+	groupOf := func(f finding) group { return group{f.origin.Seq, f.cause, f.withdrawn} }
 	groups := lists.Group(findings, groupOf)
 	for _, f := range findings {
 		if members := groups[groupOf(f)]; members[0].path == f.path {
@@ -51,14 +52,33 @@ func conditionOf(root string, findings []finding) condition.Condition {
 			"if that must not be stored, take the push out of the baseline: iwx-queue cancel %d", update, first.origin.Seq)
 	case edited:
 		c.Detail = fmt.Sprintf("no server has the pushed version of %s, but new nodes also run entry %d; if that is not the only change: %s",
-			files, first.origin.Editor, update)
+			files, first.editor, update)
 	case notPushed:
 		c.Detail = fmt.Sprintf("new nodes would not get %s as on the manager; if they should: %s", files, update)
+		if first.withdrawn != 0 {
+			c.Detail = fmt.Sprintf("the manager still has %s as in entry %d, which was taken back on the nodes; "+
+				"restore the nodes' version here, which this shows: %s", files, first.withdrawn, compareCommand(first))
+		}
 	case changedOnNodes:
 		c.Detail = fmt.Sprintf("new nodes would get %s as on the manager, not as on the nodes; make the same change on the manager, then: %s",
 			files, update)
 	}
 	return c
+}
+
+// compareCommand returns the command that shows how the nodes differ from the manager in the push of a finding.
+func compareCommand(f finding) string {
+	argv := []string{"iwx-queue", "push", "--diff"}
+	if f.origin.Push.FollowsLinks() {
+		argv = append(argv, "--follow-links")
+	}
+	if f.isGone || f.origin.Push.Deletes() {
+		argv = append(argv, "--delete")
+	}
+	for _, item := range f.origin.Push.Named() {
+		argv = append(argv, item.Path)
+	}
+	return queue.Join(argv)
 }
 
 // withoutContentsOfGone leaves out what was in a directory that is gone itself.

@@ -45,8 +45,9 @@ func Answer(ctx context.Context, paths host.Paths, question []byte) []byte {
 
 // managerSurvey is how the manager's files differ from the baseline.
 type managerSurvey struct {
-	differences differences
-	additions   []string
+	differences  differences
+	additions    []string
+	fingerprints map[string]string // of both, by path
 }
 
 // surveyManager reads this server's files. It gives up when ctx ends, since they may be on a file system that hangs.
@@ -58,7 +59,17 @@ func surveyManager(ctx context.Context, server *local.Server, files baseline.Fil
 			return survey, err
 		}
 		survey.additions, err = here.Additions(files)
-		return survey, err
+		if err != nil {
+			return survey, err
+		}
+		survey.fingerprints = map[string]string{}
+		for path := range survey.differences {
+			survey.fingerprints[path] = here.Fingerprint(path)
+		}
+		for _, path := range survey.additions {
+			survey.fingerprints[path] = here.Fingerprint(path)
+		}
+		return survey, nil
 	})
 }
 

@@ -1,0 +1,180 @@
+package pushes
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"path"
+	"slices"
+
+	"iwx/lib/ops/queue/catchup"
+	"iwx/lib/ops/queue/entries"
+	"iwx/lib/queue"
+	"iwx/lib/queue/baseline"
+	"iwx/lib/queue/install"
+	"iwx/lib/state"
+	"iwx/lib/sys/fault"
+)
+
+// A push takes the manager's files for the newest. This file has the checks for the cases in which they are not: the
+// manager has missed entries, or another push has overtaken this one.
+
+// CheckSource fails if the manager's files may be older than those of the nodes.
+func (d *Draft) CheckSource(ctx context.Context) error {
+	if err := catchup.Refuse(ctx, d.Server); err != nil {
+		return err
+	}
+	earlier, err := d.Server.Store.PushesOf(ctx, namedPaths(d.Push))
+	if err != nil {
+		return err
+	}
+	current := pathSet{} // what the manager is known to have in its last version
+	for _, pushed := range earlier {
+		if current.covers(pushed.Path) {
+			continue
+		}
+		standing, missed, err := d.Server.Store.StandingOf(ctx, pushed)
+		if err != nil {
+			return err
+		}
+		switch standing {
+		case state.Applied:
+			current[pushed.Path] = true
+		case state.Missed:
+			if err := d.checkMissed(ctx, pushed, missed, current); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// checkMissed fails if the push would go back on an entry that the manager has missed. It would not if the manager has
+// got the same files in another way, and those are then added to current.
+func (d *Draft) checkMissed(ctx context.Context, pushed state.PushedPath, missed uint64, current pathSet) error {
+	record, err := d.Server.Store.Record(ctx, missed)
+	if err != nil {
+		return err
+	}
+	theirs := entries.PushOf(record)
+	if theirs == nil || theirs.IsUndo() { // Nothing tells what the nodes have now.
+		return d.refuseMissed(d.firstShared(pushed.Path, current), missed)
+	}
+	if name := firstDifference(theirs, d.Push, current); name != "" {
+		return d.refuseMissed(name, missed)
+	}
+	covers := d.Push.Covers()
+	for _, item := range theirs.Items {
+		if item.Kind != queue.ItemParent && covers(item.Path) {
+			current[item.Path] = true
+		}
+	}
+	return nil
+}
+
+// firstShared returns a path that is in doubt because the push shares it with one of name, or "" if there is none.
+func (d *Draft) firstShared(name string, current pathSet) string {
+	if d.Push.Covers()(name) {
+		return name
+	}
+	below := pathSet{name: true}
+	for _, own := range namedPaths(d.Push) {
+		if below.covers(own) && !current.covers(own) {
+			return own
+		}
+	}
+	return ""
+}
+
+// refuseMissed returns the error for a path whose last push the manager has missed, or nil for "".
+func (d *Draft) refuseMissed(name string, missed uint64) error {
+	if name == "" {
+		return nil
+	}
+	err := fault.New(fault.Failed, "nothing was pushed, since %s may be out of date here: this server has never run entry %d, "+
+		"which has changed it on the nodes", queue.Quote(name), missed)
+	return fault.Hint(err, "to see what the nodes have: iwx-queue push --diff %s\n"+
+		"once the files here are right, repeat this push with --force", queue.Join(namedPaths(d.Push)))
+}
+
+// firstDifference returns a path at which a push would replace or lacks what an earlier one has left, or "". It ignores
+// the paths in current.
+func firstDifference(earlier, push *queue.Push, current pathSet) string {
+	theirs, ours := baseline.Files{}, baseline.Files{}
+	theirs.Prepend(earlier.Items)
+	ours.Prepend(push.Items)
+	covers := push.Covers()
+	for _, item := range earlier.Items {
+		if item.Kind == queue.ItemParent || !covers(item.Path) || current.covers(item.Path) {
+			continue
+		}
+		own, has := ours[item.Path]
+		if !has && item.Kind != queue.ItemGone || has && !isSameVersion(item, own) {
+			return item.Path
+		}
+	}
+	for _, item := range push.Items {
+		_, has := theirs[item.Path]
+		isDeleted := !has && theirs.Closed(item.Path)
+		if isDeleted && item.Kind != queue.ItemParent && item.Kind != queue.ItemGone && !current.covers(item.Path) {
+			return item.Path
+		}
+	}
+	return ""
+}
+
+// isSameVersion reports whether two items of one path have the same effect on it.
+func isSameVersion(a, b queue.Item) bool {
+	isSameKind := a.Kind == b.Kind || a.Kind.IsDir() && b.Kind.IsDir()
+	return isSameKind && a.Mode == b.Mode && a.Owner == b.Owner && a.Group == b.Group && bytes.Equal(a.Content, b.Content)
+}
+
+// appendIfNewest appends the records of the push, unless a push of newer files has been queued since it read its own.
+// That takes no lock, so that a slow or stuck reload holds up no other push.
+func (d *Draft) appendIfNewest(ctx context.Context, drafts ...state.Draft) (queue.OpID, error) {
+	readAt := d.readAt
+	for {
+		first, err := d.Server.Store.AppendUnlessPushed(ctx, namedPaths(d.Push), readAt, drafts...)
+		var other *state.PushedSince
+		if !errors.As(err, &other) {
+			return first, err
+		}
+		// The other push has read its files before it was queued, so what is here now is at least as new.
+		readAt = other.Seq
+		now, err := readFiles(ctx, d.Server, d.options)
+		if err == nil && slices.EqualFunc(now.Items, d.Push.Items, isSameItem) {
+			continue
+		}
+		if err := install.ForgetRehearsal(d.Server.Paths, d.Push); err != nil {
+			d.Server.Warnf("the next push with --if-changed may not reload on this server: %v", err)
+		}
+		err = fault.New(fault.Failed, "nothing was queued: %v, and the files here have changed since this push read them", other)
+		return first, fault.Hint(err, "to see whether the nodes still lack anything: iwx-queue push --diff %s\n"+
+			"if they do, repeat this push", queue.Join(namedPaths(d.Push)))
+	}
+}
+
+// isSameItem reports whether two readings of an item agree. The attributes of a parent directory do not count.
+func isSameItem(a, b queue.Item) bool {
+	return a.Path == b.Path && a.Kind == b.Kind && (a.Kind == queue.ItemParent || isSameVersion(a, b))
+}
+
+// namedPaths returns the paths that the operator has named.
+func namedPaths(push *queue.Push) []string {
+	var paths []string
+	for _, item := range push.Named() {
+		paths = append(paths, item.Path)
+	}
+	return paths
+}
+
+// pathSet is a set of absolute paths.
+type pathSet map[string]bool
+
+// covers reports whether the set has a path, or a directory above it.
+func (s pathSet) covers(name string) bool {
+	for !s[name] && len(name) > 1 {
+		name = path.Dir(name)
+	}
+	return s[name]
+}
