@@ -48,6 +48,48 @@ func (f *fleet) SwitchOver(root string) { f.changeManager(switchOver, root) }
 
 func (f *fleet) FailOver(root string) { f.changeManager(failOver, root) }
 
+func (f *fleet) SwitchOverToHalted(root string, halt func()) {
+	prepareStandby(f.ts, root)
+	halt()
+	switchOver(f.ts, false, []string{"-as-is", root})
+}
+
+func (f *fleet) FailOverToStopped(root string, meanwhile func()) {
+	prepareFailover(f.ts, root)
+	end(f.ts, false, []string{root})
+	meanwhile()
+	sendSignal(f.ts, false, []string{"KILL", managerRoot(f.ts)})
+	replaceDeadManager(f.ts, root)
+}
+
+func (f *fleet) Restore(meanwhile func()) {
+	root := managerRoot(f.ts)
+	address := strings.TrimSpace(table(f.ts, "iwx-cluster-setup status -H -o address", "--root", root))
+	backup := f.ts.MkAbs("history.backup")
+	run(f.ts, "iwx-cluster-setup", "--root", root, "backup", backup)
+	meanwhile()
+	run(f.ts, "iwx-queue", "--root", root, "wait")
+	end(f.ts, false, []string{root})
+
+	// Only the disk with the share survives.
+	f.ts.Check(os.Rename(root, root+".lost"))
+	f.ts.Check(os.MkdirAll(filepath.Dir(filepath.Join(root, share)), 0o755))
+	f.ts.Check(os.Rename(filepath.Join(root+".lost", share), filepath.Join(root, share)))
+	run(f.ts, "iwx-cluster-setup", "--root", root, "restore", backup, "--key", f.ts.MkAbs("recovery.key"), "--address", address)
+	start(f.ts, false, []string{root})
+	const allDiverged = `! iwx-node --root "$0" status -H -o state | grep -v diverged`
+	waitFor(f.ts, false, []string{"sh", "-c", allDiverged, root})
+	waitFor(f.ts, false, []string{"iwx-queue", "--root", root, "recover", "--dry-run"})
+	run(f.ts, "iwx-queue", "--root", root, "recover", "--yes", "--key", f.ts.MkAbs("recovery.key"))
+}
+
+func (f *fleet) Name(root string) string { return nameOf(f.ts, root) }
+
+func (f *fleet) AwaitEntry(root, entry string) {
+	const isDone = `iwx-queue --root "$0" history --entry "$1" -H -o outcome | grep -x done`
+	waitFor(f.ts, false, []string{"sh", "-c", isDone, root, entry})
+}
+
 func (f *fleet) DropStandby(root string) {
 	run(f.ts, "iwx-node", "--root", managerRoot(f.ts), "edit", nameOf(f.ts, root), "--no-standby")
 }
@@ -61,19 +103,24 @@ func (f *fleet) changeManager(command func(*testscript.TestScript, bool, []strin
 	backUpEarly(f.ts, former)
 }
 
-// pushHistory is the command "push-history SEED [roles]".
+// pushHistory is the command "push-history SEED [roles|stale]".
 func pushHistory(ts *testscript.TestScript, neg bool, args []string) {
-	withRoles := len(args) == 2 && args[1] == "roles"
-	if neg || len(args) != 1 && !withRoles {
-		ts.Fatalf("usage: push-history SEED [roles]")
+	const usage = "usage: push-history SEED [roles|stale]"
+	if neg || len(args) == 0 {
+		ts.Fatalf(usage)
 	}
 	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("IWX_PUSH_SEED"), args[0]), 10, 64)
 	ts.Check(err)
-	if withRoles {
+	switch strings.Join(args[1:], " ") {
+	case "":
+		pushhistory.Run(ts, seed, 40, &fleet{ts: ts})
+	case "roles":
 		pushhistory.RunWithRoles(ts, seed, 24, &fleet{ts: ts})
-		return
+	case "stale":
+		pushhistory.RunWithStaleManagers(ts, seed, &fleet{ts: ts})
+	default:
+		ts.Fatalf(usage)
 	}
-	pushhistory.Run(ts, seed, 40, &fleet{ts: ts})
 }
 
 // accountHistory is the command "account-history FLAG...". It runs the program sequence with -roles, and changes the

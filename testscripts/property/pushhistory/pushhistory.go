@@ -2,7 +2,8 @@
 // real cluster, with nodes that join at random times. Every node must end up with the files of the oldest one, and the
 // commands in between must have seen the same files on all.
 //
-// A history may also have switchovers, failovers and replaced nodes; see roles.go.
+// A history may also have switchovers, failovers and replaced nodes; see roles.go. order.go has one with managers whose
+// files are out of date.
 package pushhistory
 
 import (
@@ -30,6 +31,15 @@ type Cluster interface {
 	SwitchOver(root string)               // promotes a node, and rejoins the old manager
 	FailOver(root string)                 // does the same after killing the manager
 	DropStandby(root string)              // makes the standby an ordinary node
+
+	SwitchOverToHalted(root string, halt func()) // calls halt once the node is the standby
+
+	// These call meanwhile while the standby's daemon is stopped, and between the backup and the loss of the manager.
+	FailOverToStopped(root string, meanwhile func())
+	Restore(meanwhile func()) // the new manager has the same root directory, and has recovered the nodes' records
+
+	Name(root string) string
+	AwaitEntry(root, entry string) // waits until a node has run it
 }
 
 type history struct {
