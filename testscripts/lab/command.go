@@ -69,6 +69,7 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	                        "client NAME" uses the application, see testscripts/fixtures/browser
 //	cpmove [OPTION...] PATH write a cPanel archive, see testscripts/fixtures/cpmove
 //	client mailmodel ARG... send generated mail, and compare the result with a model, see testscripts/property/mailmodel
+//	client lbcompare ARG... compare a web server's answers with those through a virtual IP, see testscripts/property/lbcompare
 //	record-readings SERVER FILE [VERB...]  write what all reading verbs say there to a file; these verbs may fail,
 //	                        see testscripts/property/readings
 //	compare-readings SERVER FILE  print how they differ from that now, except for the permitted differences

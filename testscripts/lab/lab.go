@@ -122,7 +122,7 @@ func (l *Lab) clear() error {
 func (l *Lab) share() string { return filepath.Join(l.dir, "share") }
 
 // writeSeat writes the files for the client: the names of the servers, the settings to log in to
-// them, and the commands "on", "client" and "mailmodel".
+// them, and the commands "on", "client", "mailmodel" and "lbcompare".
 func (l *Lab) writeSeat() error {
 	if err := os.MkdirAll(l.bin(), 0o755); err != nil {
 		return err
@@ -136,6 +136,7 @@ func (l *Lab) writeSeat() error {
 		filepath.Join(l.share(), "hosts"):   names(),
 		l.login():                           l.loginConfig(),
 		filepath.Join(l.bin(), "mailmodel"): "#!/bin/sh\nexec " + self + ` mailmodel "$@"` + "\n",
+		filepath.Join(l.bin(), "lbcompare"): "#!/bin/sh\nexec " + self + ` lbcompare "$@"` + "\n",
 		filepath.Join(l.bin(), "client"):    "#!/bin/sh\n# client COMMAND...\ncommand -v \"$1\" >/dev/null || exit 127\n" + inside + ` "$@"` + "\n",
 		filepath.Join(l.bin(), "on"): "#!/bin/bash\n# on SERVER COMMAND...\nserver=$1\nshift\n" +
 			inside + " ssh -F " + l.login() + ` "$server" -- "${@@Q}"` + "\n",

@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"iwx/testscripts/fixtures/load"
+	"iwx/testscripts/property/lbcompare"
 	"iwx/testscripts/property/mailmodel"
 )
 
@@ -105,6 +106,9 @@ func run(args []string) error {
 	if len(args) > 0 && args[0] == "mailmodel" { // for the command mailmodel of the client, see lab.go
 		mailmodel.Main(args[1:])
 		return nil
+	}
+	if len(args) > 0 && args[0] == "lbcompare" { // likewise
+		return lbcompare.Run(args[1:], os.Stdout)
 	}
 	o, err := parse(args)
 	if err != nil {
