@@ -66,7 +66,11 @@ func (r *inspection) hiddenVisitors(m balancer.Member) (c condition.Condition, f
 	service := webService(policy)
 	item := r.clientAddressItem(m, service.Name)
 	isHTTP := service.ProxyPort() == 0
-	if m.Weight == 0 || isHTTP && item.State == converge.StateOK || !isHTTP && m.Addr.Port() == service.ProxyPort() {
+	informed := m.Addr.Port() == service.ProxyPort()
+	if isHTTP {
+		informed = item.State == converge.StateOK && r.Config.LB.ClientAddress // The item may exist only for a CDN.
+	}
+	if m.Weight == 0 || informed {
 		return c, false
 	}
 
