@@ -15,7 +15,7 @@ const usage = `usage: lbcompare write DIR NAME=VALUE...       write apache.conf,
        lbcompare application ADDR:PORT          run the application behind their reverse proxy
        lbcompare compare CLIENT SERVER VIP [URL...]  compare the answers that the address CLIENT gets from both
 
-The requests for the URLs, which are prefixes, must differ: the status has a warning about their virtual host.`
+the requests for the URLs, which are prefixes, must differ: the status has a warning about their virtual host`
 
 // Main runs the command, and returns its exit code.
 func Main(args []string, stdout, stderr io.Writer) int {
