@@ -9,7 +9,6 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/dns"
-	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/input"
@@ -28,13 +27,11 @@ func ZoneTemplate(s *local.Server) (string, error) {
 // ZoneValues returns the template with the values for it: the cluster's servers, and the addresses of web
 // and mail.
 func (c *Cluster) ZoneValues(template string) *dns.Defaults {
+	published := c.Published()
 	in := &dns.Defaults{
 		Template:    template,
 		Nameservers: c.Config.DNS.Names(), Hostmaster: c.Config.DNS.Hostmaster,
-		Servers: c.Servers(), Web: c.Public(c.reachedAt("http", "https")...), Mail: c.Public(c.MailAddresses()...),
-	}
-	if own := c.ownAddress(); c.restrictsMail() && c.MailAddresses()[0] == own && c.Config.Cluster.Public(own) == nil {
-		in.Mail = []netip.Addr{own}
+		Servers: c.Servers(), Web: published.Sites, Mail: published.Mail,
 	}
 	for i := range in.Servers {
 		in.Servers[i].Addrs = c.Public(in.Servers[i].Addrs...)
@@ -61,31 +58,4 @@ func (c *Cluster) Servers() []dns.Host {
 // up.
 func (c *Cluster) ownAddress() netip.Addr {
 	return cmp.Or(c.Identity.Address, c.Identity.Manager.Addr())
-}
-
-// reachedAt returns the addresses at which clients reach the services: their virtual IPs, else all
-// virtual IPs, else the manager.
-func (c *Cluster) reachedAt(services ...string) (list []netip.Addr) {
-	for i := range c.Balancing.Policies {
-		if p := &c.Balancing.Policies[i]; slices.Contains(services, p.Service) {
-			list = append(list, p.VIP)
-		}
-	}
-	if list == nil {
-		list = c.Balancing.Addrs()
-	}
-	if list == nil {
-		list = append(list, c.ownAddress())
-	}
-	slices.SortFunc(list, netip.Addr.Compare)
-	return slices.Compact(list)
-}
-
-// MailAddresses returns where mail arrives, after any NAT. Without lb.share_ports, the mail servers leave the virtual
-// IPs to HAProxy, so nothing listens there unless it balances SMTP.
-func (c *Cluster) MailAddresses() []netip.Addr {
-	if c.restrictsMail() && !c.hasPolicy(func(p *lb.Policy) bool { return p.Service == "smtp" }) {
-		return []netip.Addr{c.ownAddress()}
-	}
-	return c.reachedAt("smtp")
 }

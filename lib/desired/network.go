@@ -65,13 +65,22 @@ func (c *Cluster) Public(addrs ...netip.Addr) (list []netip.Addr) {
 }
 
 // Unpublished returns the servers and virtual IPs that have only a private address, and whether any has a public one.
+// It leaves out the virtual IPs that are not for the sites and mail.
 func (c *Cluster) Unpublished() (private []string, anyPublic bool) {
-	for _, addr := range c.Public(slices.Concat(c.Balancing.Addrs(), []netip.Addr{c.ownAddress()}, c.memberAddresses())...) {
-		if anyPublic = anyPublic || host.IsPublic(addr); !host.IsPublic(addr) {
+	var forVisitors []netip.Addr
+	for _, vip := range c.Balancing.VIPs {
+		isBalanced := vip.Publish != lb.PublishOff && c.balances(vip.Addr, "http", "https", "smtp")
+		if isBalanced || c.PublishedFor(vip.Addr) != nil {
+			forVisitors = append(forVisitors, vip.Addr)
+		}
+	}
+	servers := append([]netip.Addr{c.ownAddress()}, c.memberAddresses()...)
+	for _, addr := range c.Public(slices.Concat(forVisitors, servers)...) {
+		if !host.IsPublic(addr) {
 			private = append(private, addr.String())
 		}
 	}
-	return private, anyPublic
+	return private, slices.ContainsFunc(c.Public(slices.Concat(c.Balancing.Addrs(), servers)...), host.IsPublic)
 }
 
 // BalancedAt returns the addresses at which the engine reaches the server with a cluster address. IPVS cannot change

@@ -23,6 +23,10 @@ const (
 	MailRoute = "mail route"   // the MX records disagree with where the cluster delivers
 	StaleMail = "mail records" // they are missing, or differ from the generated ones
 
+	DoubtfulAddress = "doubtful address" // a virtual IP that nobody has chosen decides the address of the sites or mail
+	Hidden          = "hidden record"    // a delegation covers it
+	Certificate     = "caa"              // CAA records exclude the authority of automatic certificates
+
 	// These say where a name leads. A name has at most one of them.
 	Pinned        = "pinned address" // its own addresses replace the generated ones, and none is the cluster's
 	Elsewhere     = "elsewhere"      // a CNAME or a delegation leads away from the cluster

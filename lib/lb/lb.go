@@ -210,6 +210,14 @@ func (s *Setup) VIP(addr netip.Addr) *VIP {
 	return lists.Find(s.VIPs, func(v VIP) bool { return v.Addr == addr })
 }
 
+// Publish returns the setting of the virtual IP with an address.
+func (s *Setup) Publish(addr netip.Addr) Publish {
+	if vip := s.VIP(addr); vip != nil {
+		return vip.Publish
+	}
+	return PublishAuto
+}
+
 // HasVIP reports whether an address is one of the virtual ones.
 func (s *Setup) HasVIP(addr netip.Addr) bool {
 	return slices.ContainsFunc(s.VIPs, func(v VIP) bool { return v.Addr == addr })

@@ -37,10 +37,15 @@ func inTemplates(key string) bool {
 }
 
 // Configure makes all of the changes in iwx.toml or none, and applies them. It applies them even if the file already
-// has them, so repeating it completes an interrupted run. With dryRun, it only checks them.
-func (here *Host) Configure(changes []Change, dryRun bool) (err error) {
+// has them, so repeating it completes an interrupted run. With dryRun, it only checks them. announce,
+// which may be nil, gets the new settings before they are saved.
+func (here *Host) Configure(changes []Change, dryRun bool, announce func(conf.Config) error) (err error) {
 	changed := false
-	if err = here.checkChanges(changes, dryRun); err == nil && !dryRun {
+	err = here.checkChanges(changes, dryRun)
+	if err == nil && announce != nil {
+		err = announce(here.Config)
+	}
+	if err == nil && !dryRun {
 		here.Config, changed, err = here.ChangeSettings(here.Ctx, func(f *conf.File) error { return here.edit(f, changes) })
 	}
 	if problems := conf.Problems(nil); errors.As(err, &problems) {

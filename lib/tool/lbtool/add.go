@@ -12,6 +12,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 type addVerb struct {
@@ -27,11 +28,15 @@ func (v *addVerb) Run(c *cli.Context, b *balancing) error {
 	if err != nil {
 		return err
 	}
+	policies, models, err := v.extendToOtherFamily(b, policies)
+	if err != nil {
+		return err
+	}
 	var added, same []lb.Policy
 	if err := b.Change(c, func(setup *lb.Setup) error {
 		added, same = nil, nil
 		for _, p := range policies {
-			next, changed, err := setup.Add(p, b.Servers)
+			next, changed, err := setup.Add(p, slices.Concat(b.Servers, b.Replaced))
 			if err != nil {
 				return err
 			}
@@ -53,6 +58,12 @@ func (v *addVerb) Run(c *cli.Context, b *balancing) error {
 		return nil
 	}
 	c.Notef("added %s", policyNames(added))
+	if models != nil {
+		c.Notef("copied the settings from %s, which did not change", policyNames(models))
+	}
+	if err := b.noteWithheldPolicies(c, added); err != nil {
+		return err
+	}
 	v.warnUnusedHTTPFlags(c, added)
 
 	// For new policies with persistence, explain the risk to sessions or mailboxes, unless a flag has decided
@@ -135,6 +146,9 @@ func (v *addVerb) policies(c *cli.Context, b *balancing) ([]lb.Policy, error) {
 		if vips == nil {
 			return nil, fault.Hint(fault.New(fault.Failed, "no virtual IPs yet"), "iwx-lb vip add IP")
 		}
+		if vips, err = b.preferPublishable(c, vips, services); err != nil {
+			return nil, err
+		}
 		if err := checkOnePerFamily(vips, "virtual IP"); err != nil {
 			return nil, err
 		}
@@ -162,6 +176,33 @@ func (v *addVerb) policies(c *cli.Context, b *balancing) ([]lb.Policy, error) {
 		}
 	}
 	return list, nil
+}
+
+// extendToOtherFamily handles the services that are balanced in only one of the two address families of wanted. Their
+// new policy is a copy of the existing one, with the flags applied. It returns the policies to add, and the copied ones.
+func (v *addVerb) extendToOtherFamily(b *balancing, wanted []lb.Policy) (policies, models []lb.Policy, err error) {
+	for _, p := range wanted {
+		other := lists.Find(wanted, func(other lb.Policy) bool { return other.Port == p.Port && other.VIP != p.VIP })
+		if other == nil {
+			policies = append(policies, p)
+			continue
+		}
+		existing, model := b.Setup.Policy(p.Key()), b.Setup.Policy(other.Key())
+		switch {
+		case existing != nil && model == nil:
+			models = append(models, *existing)
+		case existing == nil && model != nil:
+			copied := *model
+			copied.VIP = p.VIP
+			if err := v.apply(b, &copied); err != nil {
+				return nil, nil, err
+			}
+			policies = append(policies, copied)
+		default:
+			policies = append(policies, p)
+		}
+	}
+	return policies, models, nil
 }
 
 // webDefaults sets the persistence and the accepted statuses of an HTTP or HTTPS policy p, where no flag has

@@ -25,10 +25,7 @@ func (v *deleteVerb) Run(c *cli.Context, b *balancing) error {
 		c.Notef("no such policy; nothing changed")
 		return nil
 	}
-	if err := c.Confirm(v.Yes.Yes, "delete %s?", policyNames(policies)); err != nil {
-		return err
-	}
-	err = b.Change(c, func(setup *lb.Setup) error {
+	err = b.ConfirmChange(c, v.Yes.Yes, "delete "+policyNames(policies)+"?", func(setup *lb.Setup) error {
 		for i := range policies {
 			*setup = setup.Delete(policies[i].Key())
 		}

@@ -6,12 +6,12 @@
 package lbtool
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"strings"
 
 	"iwx/lib/cli"
+	"iwx/lib/desired"
 	"iwx/lib/desired/zonestate"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
@@ -53,7 +53,9 @@ func Tool() cli.Tool {
 				iwx-lb probe web2
 				iwx-lb probe web2 imap imaps`,
 			"vip add": `iwx-lb vip add 192.0.2.80
-				iwx-lb vip add 2001:db8::80`,
+				iwx-lb vip add 2001:db8::80
+				iwx-lb vip add 10.0.0.100 --publish off`,
+			"vip edit": `iwx-lb vip edit 10.0.0.100 --publish on`,
 			"external": `iwx-lb external on
 				iwx-lb export --endpoint --format haproxy >haproxy.cfg
 				iwx-lb external off`,
@@ -97,11 +99,34 @@ func (*grammar) ProvideBalancing(c *cli.Context) (*balancing, error) { return op
 // balancing adds to client.Balancing what only the verbs of iwx-lb do.
 type balancing struct{ *client.Balancing }
 
-// Change changes the settings, and says so if that moves the addresses in the zones.
-func (b *balancing) Change(ctx context.Context, change func(*lb.Setup) error) error {
-	watch := zonestate.WatchCluster(ctx, b.Server)
-	defer watch.Report(ctx)
-	return b.Balancing.Change(ctx, change)
+// Change changes the settings. If that moves the addresses of the sites or mail, it says so first. It calls change
+// more than once.
+func (b *balancing) Change(c *cli.Context, change func(*lb.Setup) error) error {
+	return b.ConfirmChange(c, true, "", change)
+}
+
+// ConfirmChange is like Change, but asks a question before saving, unless yes is true.
+func (b *balancing) ConfirmChange(c *cli.Context, yes bool, question string, change func(*lb.Setup) error) error {
+	var future *desired.Cluster
+	err := zonestate.Announce(c, b.Server, func(cluster *desired.Cluster) error {
+		future = cluster
+		future.ReleaseKept()
+		return change(&future.Balancing)
+	})
+	if err != nil {
+		return err
+	}
+	if err := c.Confirm(yes, "%s", question); err != nil {
+		return err
+	}
+	watch := zonestate.WatchCluster(c, b.Server)
+	defer watch.Report(c)
+	return b.Balancing.Change(c, func(setup *lb.Setup) error {
+		future.Balancing = *setup // Another tool may have changed it meanwhile.
+		future.ReleaseKept()
+		*setup = future.Balancing
+		return change(setup)
+	})
 }
 
 // open opens this server, which has to be the manager.
@@ -175,6 +200,7 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 		"forwarding": forwardings(ability),
 		"fallback":   {string(lb.ToManager), string(lb.ToAll), string(lb.ToNone)},
 		"level":      {string(health.Connect), string(health.Speak), string(health.Certificate)},
+		"publish":    {"auto", "on", "off"},
 		"switch":     {"on", "off"},
 	}
 	return append(list, view.Offer(words[kind])...)

@@ -1,11 +1,13 @@
 package lbtool
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"iwx/lib/cli"
+	"iwx/lib/desired"
 	"iwx/lib/lb"
 	"iwx/lib/lb/vip"
 	"iwx/lib/ops/balancer"
@@ -16,12 +18,15 @@ import (
 
 type vipVerbs struct {
 	Add    vipAddVerb    `cmd:"" help:"Add a virtual IP to the manager."`
+	Edit   vipEditVerb   `cmd:"" help:"Choose whether a virtual IP is the address of the sites and mail."`
 	Delete vipDeleteVerb `cmd:"" help:"Remove a virtual IP."`
 	List   vipListVerb   `cmd:"" journal:"no" help:"List the virtual IPs."`
 }
 
 type vipAddVerb struct {
 	IP string `arg:"" name:"ip" help:"An unused address in one of this server's networks, or a floating IP."`
+
+	Publish string `placeholder:"WHEN" complete:"publish" help:"Use it as the address of the sites and mail: auto (the default), on or off."`
 }
 
 // Run adds the address, and waits until the manager holds it. Repeating it is no error.
@@ -30,7 +35,15 @@ func (v *vipAddVerb) Run(c *cli.Context, b *balancing) error {
 	if err != nil {
 		return err
 	}
-	if b.Setup.HasVIP(addr) {
+	publish, err := parsePublish(cmp.Or(v.Publish, "auto"))
+	if err != nil {
+		return err
+	}
+	if existing := b.Setup.VIP(addr); existing != nil {
+		if v.Publish != "" && existing.Publish != publish {
+			err := fault.New(fault.Failed, "virtual IP %s already exists with another value of --publish", addr)
+			return fault.Hint(err, "iwx-lb vip edit %s --publish %s", addr, v.Publish)
+		}
 		c.Notef("virtual IP %s already exists; nothing changed", addr)
 		return nil
 	}
@@ -82,7 +95,8 @@ func (v *vipAddVerb) Run(c *cli.Context, b *balancing) error {
 	}
 	err = b.Change(c, func(setup *lb.Setup) error {
 		if !setup.HasVIP(addr) {
-			setup.VIPs = append(setup.VIPs, lb.VIP{Addr: addr, AddedAt: c.Now()})
+			setup.VIPs = append(setup.VIPs, lb.VIP{Addr: addr, AddedAt: c.Now(), Publish: publish})
+			slices.SortFunc(setup.VIPs, func(a, b lb.VIP) int { return a.Addr.Compare(b.Addr) })
 		}
 		return nil
 	})
@@ -90,7 +104,11 @@ func (v *vipAddVerb) Run(c *cli.Context, b *balancing) error {
 		return err
 	}
 	c.Notef("added virtual IP %s", addr)
-	if !b.WarnIfDown("the address will be added once it is running") && len(b.Setup.Policies) == 0 {
+	withheld, err := b.noteWithheld(c, addr)
+	if err != nil {
+		return err
+	}
+	if !b.WarnIfDown("the address will be added once it is running") && len(b.Setup.Policies) == 0 && !withheld {
 		c.Notef("hint: iwx-lb add web")
 	}
 	if err := b.AwaitVIPs(c); err != nil || len(members) == 0 || !b.QueueDaemon().Runs() {
@@ -131,10 +149,7 @@ func (v *vipDeleteVerb) Run(c *cli.Context, b *balancing) error {
 	if err := inUse(&b.Setup, addr); err != nil {
 		return err
 	}
-	if err := c.Confirm(v.Yes.Yes, "delete virtual IP %s?", addr); err != nil {
-		return err
-	}
-	err = b.Change(c, func(setup *lb.Setup) error {
+	err = b.ConfirmChange(c, v.Yes.Yes, "delete virtual IP "+addr.String()+"?", func(setup *lb.Setup) error {
 		setup.VIPs = slices.DeleteFunc(setup.VIPs, func(v lb.VIP) bool { return v.Addr == addr })
 		return inUse(setup, addr)
 	})
@@ -170,9 +185,16 @@ type vipListVerb struct {
 
 // Run lists the virtual IPs.
 func (v *vipListVerb) Run(c *cli.Context, b *balancing) error {
+	cluster, err := desired.LoadAddresses(c, b.Server)
+	if err != nil {
+		return err
+	}
+	cluster.ReleaseKept() // The next change does so, and it makes no difference before that.
 	return cli.Table[lb.VIP]{Singular: "vip", Plural: "vips", Empty: "no virtual IPs yet: iwx-lb vip add IP", Columns: []cli.Column[lb.VIP]{
 		{Name: "vip", Value: func(v lb.VIP) any { return v.Addr.String() }},
 		{Name: "services", Value: func(v lb.VIP) any { return servicesAt(&b.Setup, v.Addr) }},
 		{Name: "added", Value: func(v lb.VIP) any { return v.AddedAt }},
-	}}.Write(c, v.Output, b.Setup.VIPs)
+		{Name: "publish", Value: func(v lb.VIP) any { return cmp.Or(string(v.Publish), "auto") }},
+		{Name: "published", Value: func(v lb.VIP) any { return cluster.PublishedFor(v.Addr) }},
+	}}.Write(c, v.Output, cluster.Balancing.VIPs)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/desired"
 	"iwx/lib/desired/zonestate"
 	"iwx/lib/local"
 	"iwx/lib/ops/setup"
@@ -124,10 +125,19 @@ func configure(c *cli.Context, changes []setup.Change, dryRun bool) error {
 	}
 	manager, err := local.OpenManager(c, "")
 	if err != nil { // Only a manager has zones to report on.
-		return here.Configure(changes, dryRun)
+		return here.Configure(changes, dryRun, nil)
 	}
 	watch := zonestate.WatchCluster(c, manager)
-	if err = here.Configure(changes, dryRun); err != nil {
+	announce := func(future conf.Config) error {
+		if future.Cluster.PublicAddresses == manager.Config.Cluster.PublicAddresses && future.LB.SharePorts == manager.Config.LB.SharePorts {
+			return nil
+		}
+		return zonestate.Announce(c, manager, func(cluster *desired.Cluster) error {
+			cluster.Config = future
+			return nil
+		})
+	}
+	if err = here.Configure(changes, dryRun, announce); err != nil {
 		return err
 	}
 	if manager.Config, err = conf.Load(c, manager.Paths.Config); err == nil {
