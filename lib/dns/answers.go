@@ -216,9 +216,14 @@ func quoteName(name string) string {
 	return name
 }
 
-// IsAboutAddress reports whether the finding says where a name leads, and is not about mail or name servers.
+// IsAboutAddress reports whether the finding says where a name leads.
 func (f Finding) IsAboutAddress() bool {
-	return f.Kind != Broken && f.Kind != MailRoute && f.Kind != StaleMail
+	return slices.Contains([]string{Pinned, Elsewhere, PartlyHere, Nowhere, FormerAddress}, f.Kind)
+}
+
+// IsAboutMail reports whether the finding can be about the mail of its domain.
+func (f Finding) IsAboutMail() bool {
+	return f.Kind == Broken || f.Kind == MailRoute || f.Kind == StaleMail
 }
 
 // Worse returns the findings after a change that are new, and no improvement on what was found before it.

@@ -109,6 +109,8 @@ type Defaults struct {
 	// Only a Resolver uses these.
 	VIPs    []netip.Addr // all virtual IPs, whatever they serve
 	GivenUp []netip.Addr // addresses that the cluster once had
+
+	Authority Authority
 }
 
 // Needed returns the zones to serve, sorted by name, with their Hosts and Cuts. siteNames are the domains

@@ -19,7 +19,7 @@ type Finding struct {
 
 // The kinds of findings. All but Broken may be intended.
 const (
-	Broken    = "broken"       // a mail or name server cannot be found, or signatures cannot be verified
+	Broken    = "broken"       // a zone cannot be built, a mail or name server cannot be found, or signatures cannot be verified
 	MailRoute = "mail route"   // the MX records disagree with where the cluster delivers
 	StaleMail = "mail records" // they are missing, or differ from the generated ones
 
@@ -38,17 +38,17 @@ const (
 // Review returns the findings for one of the zones. It follows names into the others, but asks no name server.
 func (r *Resolver) Review(z *Zone) []Finding {
 	decidesAnswers := func(s Set) bool {
-		return leadsSomewhere(s.Type) || slices.Contains([]string{"MX", "NS", "DNAME"}, s.Type) ||
+		return leadsSomewhere(s.Type) || slices.Contains([]string{"MX", "NS", "DNAME", "CAA"}, s.Type) ||
 			slices.ContainsFunc(s.Data, IsSPF)
 	}
-	if z.Mail == nil && !slices.ContainsFunc(z.Sets, decidesAnswers) && r.delegation(z, z.Name) == "" {
+	if z.Mail == nil && z.Cuts == nil && !slices.ContainsFunc(z.Sets, decidesAnswers) && r.delegation(z, z.Name) == "" {
 		return nil
 	}
 	view := r.view(z)
-	if view == nil { // The status reports a zone that cannot be composed.
+	if view == nil { // Render says why.
 		return nil
 	}
-	found := slices.Concat(r.reviewServers(z), r.reviewNames(z), z.reviewSenders(r.cluster))
+	found := slices.Concat(r.reviewServers(z), r.reviewNames(z), z.reviewSenders(r.cluster), r.reviewHidden(z), r.reviewCAA(z))
 	for _, d := range z.Mail {
 		found = slices.Concat(found, r.reviewRoute(z, d), z.reviewMail(r.cluster, d, view.served))
 	}

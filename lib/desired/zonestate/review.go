@@ -3,6 +3,7 @@ package zonestate
 import (
 	"context"
 	"net/netip"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -39,6 +40,11 @@ func review(ctx context.Context, server *local.Server, c *desired.Cluster, defau
 	values := *defaults
 	values.VIPs = c.Public(c.Balancing.Addrs()...)
 	values.GivenUp = lists.Filter(remembered, func(address netip.Addr) bool { return !slices.Contains(present, address) })
+	if slices.ContainsFunc(zones, func(z dns.Zone) bool { return z.HasCAA() }) {
+		if values.Authority, err = authority(ctx, server); err != nil {
+			return nil, err
+		}
+	}
 
 	index, isWanted := dns.IndexOf(zones), map[string]bool{}
 	for _, domain := range domains {
@@ -55,6 +61,25 @@ func review(ctx context.Context, server *local.Server, c *desired.Cluster, defau
 		}
 	}
 	return found, nil
+}
+
+// authority returns the certificate authority, with the names of the sites that get certificates from it.
+func authority(ctx context.Context, server *local.Server) (dns.Authority, error) {
+	directory, err := url.Parse(server.Config.ACME.Directory)
+	if err != nil {
+		return dns.Authority{}, err
+	}
+	sites, err := server.Store.SecureSites(ctx)
+	if err != nil {
+		return dns.Authority{}, err
+	}
+	result := dns.Authority{Host: strings.ToLower(directory.Hostname())}
+	for i := range sites {
+		if sites[i].Challenges != "" && !sites[i].Deleted {
+			result.Names = append(result.Names, sites[i].Names()...)
+		}
+	}
+	return result, nil
 }
 
 // withTargets reads the zones around some domains, and those that the administrator's records in them lead to.

@@ -33,7 +33,11 @@ func ZoneConditions(ctx context.Context, server *local.Server) ([]condition.Cond
 // FindingConditions returns a condition for each kind of finding. What may be intended is only a note, and a CNAME or a
 // delegation that leads elsewhere is not even that.
 func FindingConditions(found []dns.Finding) (list []condition.Condition) {
-	for _, kind := range []string{dns.Broken, dns.MailRoute, dns.StaleMail, dns.Nowhere, dns.FormerAddress, dns.PartlyHere, dns.Pinned} {
+	kinds := []string{
+		dns.Broken, dns.DoubtfulAddress, dns.MailRoute, dns.StaleMail, dns.Nowhere, dns.FormerAddress, dns.PartlyHere,
+		dns.Pinned, dns.Certificate, dns.Hidden,
+	}
+	for _, kind := range kinds {
 		same := lists.Filter(found, func(f dns.Finding) bool { return f.Kind == kind })
 		if len(same) == 0 {
 			continue

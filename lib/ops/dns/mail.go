@@ -97,7 +97,7 @@ func (m *MailChange) Finish(ctx context.Context) error {
 		return err
 	}
 	z.Report(zone, m.before)
-	m.watch.Report(ctx, func(f dns.Finding) bool { return f.Domain == m.domain && !f.IsAboutAddress() })
+	m.watch.Report(ctx, func(f dns.Finding) bool { return f.Domain == m.domain && f.IsAboutMail() })
 	return nil
 }
 

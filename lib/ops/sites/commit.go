@@ -181,13 +181,16 @@ func cacheWarnings(specs []site.Spec, before map[string]*state.SiteRow) (warning
 // too early. It reports whether BIND gets new zones. before has the sites before the change, by domain.
 func (e *Editor) checkZones(ctx context.Context, ch *Change, before map[string]*state.SiteRow) (newZones bool, err error) {
 	specs := ch.Specs
-	var names, former []string
+	var names, former, certified []string
 	for i := range specs {
 		if !specs[i].Deleted {
 			names = append(names, specs[i].Names()...)
 		}
 		if row := before[specs[i].Domain]; row != nil {
 			former = append(former, row.Names()...)
+			if row.Challenges == "" && specs[i].Challenges != "" { // CAA records matter from now on.
+				certified = append(certified, specs[i].Names()...)
+			}
 		}
 	}
 	staying := lists.Set(names)
@@ -203,7 +206,7 @@ func (e *Editor) checkZones(ctx context.Context, ch *Change, before map[string]*
 	added := lists.Filter(names, func(name string) bool {
 		return !known[name] && !slices.ContainsFunc(adopted, func(zone string) bool { return dns.Within(name, zone) })
 	})
-	ch.changedNames = slices.Concat(added, leaving)
+	ch.changedNames = slices.Concat(added, leaving, certified)
 	if added != nil && dnsops.Serves(e.Server) {
 		ch.zoneNotes = append(ch.zoneNotes, "added "+human.JoinAtMost(added, 5)+" to the cluster's DNS")
 	}

@@ -36,6 +36,7 @@ func (v *checkVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
+	found = append(z.Unbuildable(v.Zones...), found...)
 	for _, stale := range dnsops.Secondaries(c, server) {
 		found = append(found, dns.Finding{Kind: dns.Broken, Domain: stale.Item, Detail: stale.Detail, Hint: stale.Hint})
 	}
@@ -46,7 +47,7 @@ func (v *checkVerb) Run(c *cli.Context, server *local.Server) error {
 		{Name: "hint", Value: func(f dns.Finding) any { return strings.ReplaceAll(f.Hint, "\n", "; ") }, Wrap: true},
 	}}.Write(c, v.Output, found)
 	if err == nil && slices.ContainsFunc(found, func(f dns.Finding) bool { return f.Kind == dns.Broken }) {
-		return fault.New(fault.Unhealthy, "some records or name servers do not work")
+		return fault.New(fault.Unhealthy, "some zones, records or name servers do not work")
 	}
 	return err
 }

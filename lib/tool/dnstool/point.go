@@ -75,7 +75,7 @@ func (v *pointVerb) Run(c *cli.Context, server *local.Server) error {
 // concerns reports whether a finding is about something that the command was to point here.
 func (v *pointVerb) concerns(zone *dns.Zone, f dns.Finding) bool {
 	if v.Mail {
-		return !f.IsAboutAddress() && zone.MailDomain(f.Domain) != nil
+		return f.IsAboutMail() && zone.MailDomain(f.Domain) != nil
 	}
 	names := v.Names
 	if names == nil {
