@@ -151,8 +151,12 @@ func (e *Editor) check(ctx context.Context, ch *Change, before map[string]*state
 	if ch.Restart {
 		needed = lists.Map(needed, func(s site.Spec) site.Spec { s.Cache, s.Shield = 0, false; return s })
 	}
+	unchecked, err := e.checkHostWarnings(ctx, ch.Specs, before)
+	if err != nil {
+		return nil, err
+	}
 	warnings, err = needs.Check(ctx, e.Server, e.Web, needed, newZones)
-	return slices.Concat(cacheWarnings(ch.Specs, before), warnings), err
+	return slices.Concat(cacheWarnings(ch.Specs, before), unchecked, warnings), err
 }
 
 // cacheWarnings says what a page cache cannot do, if the change turns one on, and names new rules that look like a mistake.

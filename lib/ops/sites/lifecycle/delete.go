@@ -182,7 +182,11 @@ func (d *Deletion) Run(ctx context.Context) error {
 	if d.options.Purge {
 		inQuestion, inResult = " and "+homes, " and "+homes
 	}
-	server.WarnAll(d.Steps.Warnings())
+	unchecked, err := editor.CheckHostWarnings(ctx, presentNames(rows), nil)
+	if err != nil {
+		return err
+	}
+	server.WarnAll(append(d.Steps.Warnings(), unchecked...))
 	if err := server.Confirm(d.options.Yes, "delete %s%s?", what, inQuestion); err != nil {
 		return err
 	}
@@ -243,11 +247,15 @@ func withDeleted(change state.SiteChange, rows []state.SiteRow) state.SiteChange
 
 // releaseZones is dnsops.Release for sites that are about to be deleted.
 func releaseZones(ctx context.Context, server *local.Server, rows []state.SiteRow, change *state.SiteChange) ([]string, error) {
-	var names []string
-	for _, s := range state.PresentSites(rows) { // The first run has seen to the others.
+	return dnsops.Release(ctx, server, presentNames(rows), change)
+}
+
+// presentNames returns the names of the sites whose deletion has not begun. The first run has seen to the others.
+func presentNames(rows []state.SiteRow) (names []string) {
+	for _, s := range state.PresentSites(rows) {
 		names = append(names, s.Names()...)
 	}
-	return dnsops.Release(ctx, server, names, change)
+	return names
 }
 
 // finishDeletion waits until the nodes have removed the sites, and then removes them from the manager.

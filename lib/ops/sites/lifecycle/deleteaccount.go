@@ -194,6 +194,11 @@ func (d *AccountDeletion) deleteAccount(ctx context.Context) error {
 	if d.options.Purge {
 		question, result = "all its files and messages too", "its files and messages were purged"
 	}
+	unchecked, err := editor.CheckHostWarnings(ctx, presentNames(a.Rows), nil)
+	if err != nil {
+		return err
+	}
+	server.WarnAll(unchecked)
 	all := slices.Concat(parts, lists.Map(a.Holdings, state.Holding.String))
 	if err := server.Confirm(d.options.Yes, "delete account %s with %s (%s)?", user, strings.Join(all, ", "), question); err != nil {
 		return err
