@@ -40,6 +40,7 @@ type Reconciler struct {
 
 	mu       sync.Mutex // held while an engine is used
 	engine   string     // in use
+	shares   bool       // View.SharePorts in the last pass
 	actual   Table      // what it has, as far as is known; nil: to be observed
 	observed time.Time  // when actual was read
 	emptied  map[string]bool
@@ -122,6 +123,7 @@ func (r *Reconciler) pass(ctx context.Context, woken bool) time.Duration {
 func (r *Reconciler) converge(ctx context.Context, woken bool) error {
 	view := r.view()
 	view.Now = r.now()
+	r.shares = view.SharePorts
 	if view.Setup.Engine != r.engine {
 		r.engine, r.actual = view.Setup.Engine, nil
 		delete(r.emptied, r.engine)
@@ -279,6 +281,7 @@ func (r *Reconciler) Report(ctx context.Context) Report {
 	view.Now = r.now()
 	report := Report{
 		Engine: view.Setup.Engine, External: view.Setup.External, Stopped: view.Setup.Stopped, At: view.Now,
+		SharePorts: r.shares,
 	}
 
 	// Read the engine.

@@ -15,6 +15,7 @@ type Report struct {
 	Engine           string          `json:"engine"`
 	External         bool            `json:"external"`
 	Stopped          bool            `json:"stopped"`
+	SharePorts       bool            `json:"share_ports,omitempty"` // the setting that Error belongs to
 	At               time.Time       `json:"at"`
 	Error            string          `json:"error,omitempty"`   // why the engine does not match the configuration
 	Waits            bool            `json:"waits,omitempty"`   // for systemd: Error says for what

@@ -5,13 +5,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"os"
 	"os/exec"
 	"slices"
 	"time"
 
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/prereq"
+	"iwx/lib/desired"
+	"iwx/lib/desired/zonestate"
 	"iwx/lib/lb"
 	"iwx/lib/lb/haproxy"
 	"iwx/lib/lb/vip"
@@ -38,13 +39,7 @@ func Choose(ctx context.Context, b *client.Balancing, name string) error {
 // useEngine switches to an engine. If that fails, the former engine stays in use.
 func useEngine(ctx context.Context, b *client.Balancing, name string) error {
 	former, shared := b.Setup.Engine, b.Config.LB.SharePorts
-	_, changed, err := b.Setup.UseEngine(name)
-	if err == nil && name == "haproxy" && !b.Sandboxed() {
-		err = prepareHAProxy(ctx, b.Server, &b.Setup)
-	}
-	if err == nil && changed {
-		err = balancer.Usable(ctx, b.Server, name)
-	}
+	changed, err := prepare(ctx, b, name)
 	if err != nil {
 		return err
 	}
@@ -63,6 +58,9 @@ func useEngine(ctx context.Context, b *client.Balancing, name string) error {
 	}
 	// The nodes stop accepting the former engine's packets at once, so do not wait for the daemon's retries.
 	_ = b.Await(ctx, time.Minute, func(r *lb.Report) bool {
+		if r.SharePorts != (b.Config.LB.SharePorts && !b.Sandboxed()) {
+			return false // Its error is from before the change.
+		}
 		if r.Engine == name && r.Error != "" && !r.Waits && !r.EngineUnreadable {
 			err = fault.Hint(fault.New(fault.Failed, "%s does not start: %s", name, r.Error), "journalctl -u iwx-lb -u iwx-haproxy")
 		}
@@ -99,12 +97,46 @@ func useEngine(ctx context.Context, b *client.Balancing, name string) error {
 	return nil
 }
 
-// PrepareStart tests the visitors' paths before balancing starts. At the first start, it switches to HAProxy if the
-// network rules out IPVS and the administrator has not chosen an engine.
+// prepare does all that an engine needs before it is saved, and reports whether it differs from the present one.
+func prepare(ctx context.Context, b *client.Balancing, name string) (changed bool, err error) {
+	if _, changed, err = b.Setup.UseEngine(name); err != nil {
+		return false, err
+	}
+	canShare := false
+	if name == "haproxy" && !b.Sandboxed() {
+		if canShare, err = prepareHAProxy(ctx, b.Server, &b.Setup); err != nil {
+			return false, err
+		}
+	}
+	if changed {
+		if err := balancer.Usable(ctx, b.Server, name); err != nil {
+			return false, err
+		}
+	}
+	err = zonestate.Announce(ctx, b.Server, func(future *desired.Cluster) error {
+		future.Balancing.Engine = name
+		future.Config.LB.SharePorts = future.Config.LB.SharePorts || canShare
+		return nil
+	})
+	if err != nil || !canShare {
+		return changed, err
+	}
+	b.Config, _, err = b.ChangeSettings(ctx, func(f *conf.File) error { return f.Set("lb.share_ports", "true") })
+	return changed, err
+}
+
+// PrepareStart tests the visitors' paths before balancing starts. If the administrator has not chosen an engine, the
+// first start completes the choice of setup: it prepares HAProxy, or switches to it if the network rules out IPVS.
 func PrepareStart(ctx context.Context, b *client.Balancing) error {
+	isOpen := atomicfile.Exists(b.EngineOpen)
+	if isOpen && b.Setup.Engine == "haproxy" && !b.Setup.External {
+		if _, err := prepare(ctx, b, "haproxy"); err != nil {
+			return err
+		}
+	}
 	results, err := balancer.TestPaths(ctx, b.Server)
 	i := slices.IndexFunc(results, func(r balancer.PathResult) bool { return r.Remedy == pathtest.UseProxy })
-	if _, chosen := os.Stat(b.EngineOpen); chosen == nil && i >= 0 {
+	if isOpen && i >= 0 {
 		if _, _, unsupported := b.Setup.UseEngine("haproxy"); unsupported != nil {
 			b.Warnf("cannot use haproxy instead: %s; %s", fault.Message(unsupported), fault.HintOf(unsupported))
 		} else {
@@ -125,13 +157,13 @@ func PrepareStart(ctx context.Context, b *client.Balancing) error {
 }
 
 // prepareHAProxy installs HAProxy on the manager and the standby, and makes sure that it can get the balanced ports. It
-// does not disturb the engine in use. Repeating it is safe.
-func prepareHAProxy(ctx context.Context, s *local.Server, setup *lb.Setup) error {
+// reports whether lb.share_ports can be set, and does not disturb the engine in use. Repeating it is safe.
+func prepareHAProxy(ctx context.Context, s *local.Server, setup *lb.Setup) (canShare bool, err error) {
 	if _, noNFT := exec.LookPath("nft"); noNFT != nil || haproxy.Available(s.Paths, false) != nil {
 		here := installer.New(ctx, s, s.Paths)
 		steps := here.PackageSteps(installer.Want{Program: host.NFTables}, installer.Want{Program: host.HAProxy})
 		if err := here.Run(steps); err != nil {
-			return err
+			return false, err
 		}
 	}
 	standby, err := s.Store.Standby(ctx)
@@ -145,13 +177,11 @@ func prepareHAProxy(ctx context.Context, s *local.Server, setup *lb.Setup) error
 	future := preflight.Balance{Host: preflight.Host{Paths: s.Paths, Sys: "/"}, Setup: *setup, SharePorts: undiverted == nil}
 	future.Setup.Engine = "haproxy"
 	if r := future.Listeners(ctx); r.Status == prereq.Fail {
-		return fault.Hint(fault.New(fault.Failed, "%s; nothing changed", r.Detail), "%s", r.Remedy)
+		return false, fault.Hint(fault.New(fault.Failed, "%s; nothing changed", r.Detail), "%s", r.Remedy)
 	}
-	if err == nil && standby.Node != "" && setup.Engine != "haproxy" {
+	isNew := setup.Engine != "haproxy" || undiverted == nil && !s.Config.LB.SharePorts
+	if err == nil && standby.Node != "" && isNew {
 		_, err = installer.QueueFor(ctx, s, standby.Node, []string{"nftables", "haproxy"})
 	}
-	if err == nil && undiverted == nil {
-		s.Config, _, err = s.ChangeSettings(ctx, func(f *conf.File) error { return f.Set("lb.share_ports", "true") })
-	}
-	return err
+	return undiverted == nil, err
 }
