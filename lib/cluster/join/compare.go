@@ -120,7 +120,7 @@ func compareSegment(manager ManagerInfo, node host.Facts, source netip.Addr) pre
 		return ok(name, "%s reaches %s through a private network", source, manager.QuorumIP)
 	case source.IsValid() && host.IsPublic(manager.QuorumIP):
 		return fail(name, "attach both servers to a private network, and run on the manager: iwx-cluster-setup quorum-ip PRIVATE-IP",
-			"the quorum IP %s is a public address, so files and databases would cross the internet to %s", manager.QuorumIP, source)
+			"the quorum IP %s is a public address, so unencrypted data would cross the internet to %s", manager.QuorumIP, source)
 	}
 	return fail(name, fmt.Sprintf("give the node an address in %s: ip address add ADDRESS/%d dev DEVICE", network, network.Bits()),
 		"the quorum IP is in %s, but the node has %s", network, strings.Join(prefixes, " "))

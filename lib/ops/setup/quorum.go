@@ -191,7 +191,7 @@ func (here *Host) checkNewQuorumIP(to netip.AddrPort) error {
 		return err
 	}
 	if link, _ := vip.Network(facts.Addresses, addr); host.IsPublic(addr) && addr != id.Manager.Addr() && !link.Prefix.Contains(addr) {
-		return fault.Hint(fault.New(fault.Usage, "%s is a public address outside this server's segments, so files and databases would cross the internet", addr),
+		return fault.Hint(fault.New(fault.Usage, "%s is a public address outside this server's segments, so unencrypted data would cross the internet", addr),
 			"choose an unused address in the private network; for a floating IP: iwx-lb vip add %s", addr)
 	}
 	if balancing, err := here.Store.Balancing(here.Ctx); err != nil || balancing.HasVIP(addr) {

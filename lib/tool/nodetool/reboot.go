@@ -85,7 +85,7 @@ func (v rolling) run(c *cli.Context) error {
 	what := human.Count(len(plan.Servers), "server", "servers")
 	if plan.InPlace {
 		what += ", and accept that outage"
-		c.Warnf("the manager %s has no standby, so all sites and mailboxes are down while it upgrades MariaDB, restarts its services or reboots", server.Identity.Name)
+		c.Warnf("the manager %s has no standby, so the whole cluster is down while it upgrades or restarts its services, or reboots", server.Identity.Name)
 		c.Hint("to avoid that, first: iwx-node edit NAME --standby --wait")
 	}
 	if err != nil || v.dryRun {

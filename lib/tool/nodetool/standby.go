@@ -35,7 +35,7 @@ func (v *editVerb) setStandby(c *cli.Context, server *local.Server, node *cluste
 			return err
 		}
 		server.Poke()
-		c.Notef("node %s is no longer the standby; if the manager is lost, no server has a copy of the site files", node.Name)
+		c.Notef("node %s is no longer the standby; if the manager is lost, no server has a copy of the shared files", node.Name)
 		c.Notef("its mirror remains in %s; earlier backups are still encrypted to its key, which the node will delete", server.Config.Standby.Directory)
 		return nil
 	}

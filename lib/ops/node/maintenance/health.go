@@ -171,7 +171,7 @@ func (v *view) canSwitch() error {
 	n := v.node(v.standby)
 	switch {
 	case n == nil:
-		return fault.Hint(fault.New(fault.Failed, "the manager %s has no standby, so its reboot would take all sites down", v.Identity.Name),
+		return fault.Hint(fault.New(fault.Failed, "the manager %s has no standby, so its reboot would take the cluster down", v.Identity.Name),
 			"iwx-node edit NAME --standby\nor name only nodes: iwx-node reboot NAME")
 	case n.Status.Reboot == nil:
 		return tooOld(n.Name)
