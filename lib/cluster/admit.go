@@ -145,6 +145,9 @@ func (m *Manager) join(ctx context.Context, remote netip.Addr, req *JoinRequest)
 			return nil, err
 		}
 	}
+	if m.Uses != nil {
+		a.uses = new(m.Uses(ctx))
+	}
 	if err := a.readPast(ctx, token); err != nil {
 		return nil, err
 	}
@@ -172,6 +175,7 @@ type admission struct {
 	facts      host.Facts // the manager's
 	unanswered error      // why the manager could not look up all users of the node
 	features   []string   // that are enabled
+	uses       *prereq.Usage
 	req        *JoinRequest
 	remote     netip.Addr
 	csr        []byte
@@ -317,7 +321,7 @@ func (a *admission) admit(ctx context.Context, token *Token, n Admitted, head ui
 		NodeID: n.ID, Name: n.Name, ClusterID: id.ClusterID, ClusterName: id.ClusterName,
 		Certificate: certificatePEM(cert),
 		LogKey:      id.LogKey, Manager: id.Manager.String(),
-		Start: n.Start, Left: notReplayed, Missed: a.answer.Missed, Checks: a.answer.Checks,
+		Start: n.Start, Left: notReplayed, Missed: a.answer.Missed, Checks: a.answer.Checks, Uses: a.uses,
 	}
 	token.Answer, err = json.Marshal(a.answer)
 	return &n, err

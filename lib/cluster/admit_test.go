@@ -258,6 +258,21 @@ func failures(err error) (names []string) {
 	return names
 }
 
+// TestJoinTellsUsage: a new node learns what to check itself for.
+func TestJoinTellsUsage(t *testing.T) {
+	onManager(t, func(t *testing.T, l *lab) {
+		want := prereq.Usage{Mail: true, Ports: []uint16{80}}
+		l.Uses = func(context.Context) prereq.Usage { return want }
+		answer, err := l.ask(l.server(), l.invite("web1", nil))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !reflect.DeepEqual(answer.Uses, &want) {
+			t.Errorf("the cluster uses %+v, want %+v", answer.Uses, want)
+		}
+	})
+}
+
 // TestJoinTaken: two members cannot share a name or a machine-id, whatever checks the operator
 // ignores.
 func TestJoinTaken(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster/failover"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/converge"
 	"iwx/lib/lb/health"
 	"iwx/lib/mail"
@@ -97,6 +98,9 @@ type Manager struct {
 
 	// Features returns the features that iwx-cluster-setup enable has put into the baseline. May be nil.
 	Features func(ctx context.Context) ([]string, error)
+
+	// Uses returns what the cluster uses, for the checks of a joining node. May be nil.
+	Uses func(ctx context.Context) prereq.Usage
 
 	Version string
 	Now     func() time.Time

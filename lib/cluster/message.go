@@ -476,7 +476,8 @@ type JoinAnswer struct {
 	Left        uint64         `json:"left"`             // entries of the log that it will not replay
 	Missed      []uint64       `json:"missed,omitempty"` // the first of those that the node had whose place it takes
 	Checks      []prereq.Check `json:"checks"`
-	Again       bool           `json:"again"` // this key had joined already
+	Again       bool           `json:"again"`          // this key had joined already
+	Uses        *prereq.Usage  `json:"uses,omitempty"` // nil from earlier versions
 }
 
 // RenewRequest asks for a new certificate, for the key that signed the request.

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/channel"
 	"iwx/lib/cluster/pki"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/desired"
 	"iwx/lib/local"
@@ -106,6 +107,7 @@ func (d *daemonBase) newRules(c *cli.Context) (*cluster.Manager, error) {
 		}
 	}
 	rules.Features = func(ctx context.Context) ([]string, error) { return feature.Enabled(ctx, d.Store) }
+	rules.Uses = func(ctx context.Context) prereq.Usage { return feature.InUseBy(ctx, d.Store, d.LatestConfig()) }
 	return rules, nil
 }
 

@@ -55,6 +55,24 @@ func TestFirewall(t *testing.T) {
 	}
 }
 
+func TestOpenPortsFollowUsage(t *testing.T) {
+	for name, tt := range map[string]struct {
+		uses prereq.Usage
+		want string
+	}{
+		"nothing":         {prereq.Usage{}, "80 443 2049 2480"},
+		"own mail server": {prereq.Usage{Ports: []uint16{25}}, "25 80 443 2049 2480"},
+		"mail":            {prereq.Usage{Mail: true}, "25 80 110 143 443 465 587 993 995 2049 2480 4190"},
+		"zones":           {prereq.Usage{Zones: true}, "53 53/udp 80 443 2049 2480"},
+	} {
+		h := Host{Role: Manager, Uses: &tt.uses}
+		got := strings.ReplaceAll(strings.Join(h.openPorts(t.Context()), " "), "/tcp", "")
+		if got != tt.want {
+			t.Errorf("%s: %s, want %s", name, got, tt.want)
+		}
+	}
+}
+
 func TestOpenPorts(t *testing.T) {
 	const (
 		services = "25 80 110 143 443 465 587 993 995 "

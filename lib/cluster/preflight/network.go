@@ -143,12 +143,15 @@ func (h Host) openPorts(ctx context.Context) (ports []string) {
 	services := h.Services
 	if services == nil {
 		for _, service := range lb.Proxiable() {
+			if !h.mayServe(service) {
+				continue
+			}
 			services = append(services, service.Port)
 			if port := service.ProxyPort(); port != 0 && h.Role == Node { // where HAProxy connects to it
 				services = append(services, port)
 			}
 		}
-		if h.DNS.Provider != "none" {
+		if h.DNS.Provider != "none" && h.usage().Zones {
 			ports = []string{"53/tcp", "53/udp"}
 		}
 		if h.Role == Manager || h.Standby {
@@ -162,6 +165,13 @@ func (h Host) openPorts(ctx context.Context) (ports []string) {
 		ports = append(ports, fmt.Sprintf("%d/tcp", port))
 	}
 	return append(ports, slices.Sorted(maps.Keys(h.Limited))...)
+}
+
+// mayServe reports whether clients are expected at a service. Every cluster is taken to serve the web.
+func (h Host) mayServe(service lb.Service) bool {
+	usage := h.usage()
+	isMail := slices.Contains(lb.MailPorts(), service.Port)
+	return !isMail || usage.Mail || slices.Contains(usage.Ports, service.Port)
 }
 
 // databasePort returns the port at which this server has the databases of sites, or will after a takeover; else 0.

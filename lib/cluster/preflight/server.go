@@ -19,6 +19,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // Role is the role that a server has or will have.
@@ -58,6 +59,9 @@ type Host struct {
 	Peers        []netip.Addr // the other servers, as far as they are known
 	Services     []uint16     // the only ports that the firewall must allow; nil: all that iwx may need
 
+	// Uses limits the checks to what the cluster needs. If it is nil, they cover all that any cluster may need.
+	Uses *prereq.Usage
+
 	// Limited has the ports of the optional features that are in use, such as "5405/udp", and who connects to each.
 	Limited map[string][]netip.Prefix
 
@@ -82,7 +86,7 @@ type Existing struct {
 	Same    bool   // this setup asks for the same role again
 }
 
-// Probes returns all probes for the role, in the order in which to show them.
+// Probes returns the probes for the role and the usage, in the order in which to show them.
 func (h Host) Probes() []Probe {
 	probes := []Probe{
 		{prereq.NameRoot, h.root}, {prereq.NameSystemd, h.systemd}, {prereq.NameOS, h.os}, {prereq.NameState, h.state},
@@ -106,7 +110,15 @@ func (h Host) Probes() []Probe {
 	if h.Role == Manager {
 		probes = append(probes, Probe{prereq.NameIPVS, h.ipvs})
 	}
-	return probes
+	return lists.Filter(probes, func(p Probe) bool { return h.usage().Needs(p.Name) })
+}
+
+// usage returns the parts of iwx that the checks cover.
+func (h Host) usage() prereq.Usage {
+	if h.Uses == nil {
+		return prereq.Everything()
+	}
+	return *h.Uses
 }
 
 // PrerequisiteWarnings returns warnings if PHP-FPM is missing, sshd(8) does not serve users of sites, or BIND cannot
@@ -286,7 +298,7 @@ func (h Host) selinux(ctx context.Context) Result {
 	for _, boolean := range []string{"httpd_can_sendmail", "httpd_can_network_connect"} {
 		// "current pending"; a policy without the boolean has no file.
 		current, _, _ := strings.Cut(h.readFile("sys/fs/selinux/booleans/"+boolean), " ")
-		if current == "0" && h.WebServer != "none" {
+		if current == "0" && h.WebServer != "none" && h.usage().Sites {
 			off = append(off, boolean)
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge/storage"
 	"iwx/lib/dns/dnsitem"
+	"iwx/lib/ops/setup/feature"
 	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
@@ -38,13 +39,14 @@ func limitFor(h preflight.Host) time.Duration {
 	return CheckLimit
 }
 
-// PreflightHost returns the description of this server for the checks.
+// PreflightHost returns the description of this server for the checks, which are limited to what its cluster uses.
 func (here *Host) PreflightHost(role preflight.Role) preflight.Host {
+	usage := feature.InUse(here.Ctx, here.Server)
 	s := preflight.Host{
 		Paths: here.Paths, Facts: here.Facts, Role: role, Port: uint16(here.Config.Cluster.Port),
 		EndpointPort: uint16(here.Config.LB.EndpointPort), Storage: here.Config.Storage, Homes: here.Config.Homes(), DNS: here.Config.DNS, WebServer: here.Config.Site.WebServer,
 		Database: here.Config.Database, Sys: "/", Command: command.Run, ProbeAddress: host.ProbeAddress, AddsIP: true,
-		SiteProbes: siteprobes.Of,
+		SiteProbes: siteprobes.Of, Uses: &usage,
 	}
 	if id := here.Identity; id != nil {
 		held, _ := here.Store.Standby(here.Ctx) // if the state is unreadable, the address has to be there
@@ -55,10 +57,13 @@ func (here *Host) PreflightHost(role preflight.Role) preflight.Host {
 	return s
 }
 
-// Preflight runs all checks for a role. Both addresses may be invalid: quorum defaults to the current one, and
-// without a manager the connection to it is not tested.
-func (here *Host) Preflight(role preflight.Role, quorum netip.Addr, manager netip.AddrPort) ([]prereq.Check, error) {
+// Preflight runs the checks for a role. Both addresses may be invalid: quorum defaults to the current one, and
+// without a manager the connection to it is not tested. all adds the checks for what the cluster does not use.
+func (here *Host) Preflight(role preflight.Role, quorum netip.Addr, manager netip.AddrPort, all bool) ([]prereq.Check, error) {
 	s := here.PreflightHost(role)
+	if all {
+		s.Uses = nil
+	}
 	s.QuorumIP = quorum
 	if here.Identity != nil && !s.QuorumIP.IsValid() {
 		s.QuorumIP = here.Identity.Manager.Addr()
@@ -153,19 +158,6 @@ func (here *Host) RequireChecks(s preflight.Host, ignore []string) error {
 	return prereq.Err(checks)
 }
 
-// WarnIfBlocked warns if this manager's firewall or SELinux would get in the way of its services. Changing either is
-// the administrator's decision.
-func (here *Host) WarnIfBlocked() error {
-	if err := here.ReadFacts(netip.Addr{}, netip.Addr{}); err != nil {
-		return err
-	}
-	probes := slices.DeleteFunc(here.PreflightHost(preflight.Manager).Probes(), func(p preflight.Probe) bool {
-		return p.Name != prereq.NameFirewall && p.Name != prereq.NameSELinux
-	})
-	here.PrintWarnings(preflight.Run(here.Ctx, probes, CheckLimit))
-	return nil
-}
-
 // IsStandby reports whether this server is the standby. On a node that has just joined, it waits for the profile.
 func (here *Host) IsStandby() (is bool, err error) {
 	if here.Identity == nil || here.IsManager() {
@@ -185,12 +177,13 @@ func (here *Host) IsStandby() (is bool, err error) {
 	return is, err
 }
 
-// PrintWarnings prints the checks that are warnings.
+// PrintWarnings prints the checks that are warnings, unless it has printed them before.
 func (here *Host) PrintWarnings(checks []prereq.Check) {
 	for _, c := range checks {
-		if c.Status != prereq.Warn {
+		if c.Status != prereq.Warn || slices.Contains(here.warned, c) {
 			continue
 		}
+		here.warned = append(here.warned, c)
 		text := c.Name + ": " + c.Detail
 		if c.Remedy != "" {
 			text += "; " + c.Remedy

@@ -17,6 +17,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/converge"
 	"iwx/lib/local"
 	"iwx/lib/local/teardown"
@@ -47,6 +48,7 @@ type Host struct {
 	Address netip.Addr // of this server, below a root directory of its own
 
 	lockFile *os.File
+	warned   []prereq.Check // see PrintWarnings
 }
 
 // OpenWithFacts opens this server, and reads its settings and facts. address and quorum are for a

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/cluster/api"
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/pki"
+	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/local"
 	"iwx/lib/state"
@@ -140,7 +141,12 @@ func (j *joining) join() error {
 		text := refusal.Message + ":\n" + strings.TrimRight(failed.Error(), "\n")
 		return fault.Hint(fault.New(fault.Failed, "%s", text), "%s", fault.HintOf(failed))
 	}
-	return j.save()
+	checked := j.PreflightHost(preflight.Node) // as for the checks before the join, whose warnings are not repeated
+	if err := j.save(); err != nil {
+		return err
+	}
+	j.warnOfHostingNeeds(checked)
+	return nil
 }
 
 // save saves the manager's answer to a join: the certificates, the log key, and last the identity, which

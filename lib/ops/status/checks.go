@@ -30,6 +30,7 @@ func (r *inspection) commonChecks() []check {
 	return []check{
 		infallible(r.reportDaemon),
 		infallible(r.reportSettings), // The later checks use the settings that this one loads.
+		infallible(r.readUsage),
 		infallible(r.reportDisk),
 		infallible(r.reportReserve),
 		infallible(r.addHeld),
@@ -107,6 +108,9 @@ func infallible(report func()) check {
 		return nil
 	}
 }
+
+// readUsage finds out what the cluster uses.
+func (r *inspection) readUsage() { r.Uses = feature.InUse(r.Ctx, r.Server) }
 
 // reportMaintenance reports the reboots and upgrades that servers need, or that are under way.
 func (r *inspection) reportMaintenance() {

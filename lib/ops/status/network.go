@@ -29,7 +29,11 @@ func (r *inspection) reportNetwork() error {
 		r.note(condition.KindAddresses, "private", "the internet cannot reach "+human.JoinAtMost(private, 4)+"; behind NAT, set cluster.public_addresses, see iwx-network(7)")
 	}
 	if anyPublic && !r.Config.Cluster.Firewall {
-		r.note(condition.KindFirewall, "off", "NFS and MariaDB may be open to the internet: iwx-cluster-setup enable firewall")
+		exposed := "NFS"
+		if r.Uses.Databases {
+			exposed = "NFS and MariaDB"
+		}
+		r.note(condition.KindFirewall, "off", exposed+" may be open to the internet: iwx-cluster-setup enable firewall")
 	}
 	if r.Config.LB.Proxies != "" && !c.Balancing.External {
 		r.note(condition.KindProxies, "unused", "it applies only to an external balancer; for a CDN, set lb.cdn")

@@ -25,6 +25,11 @@ type Overview struct {
 	Balancing, Sites, Certificates, Databases, Mail, Backups, Standby, Alerts human.Mark
 
 	Note string // a step that remains after an upgrade; "" for none
+
+	// Unused has the parts that people need no line for, by the lower-case names of their fields.
+	Unused []string
+	// Missing has what a cluster that does not host can still set up, for a single line in place of those.
+	Missing []string
 }
 
 // Failing returns the parts that have failed but have no condition in a Status.
@@ -45,6 +50,7 @@ type overview struct {
 	*Status
 	conditions []condition.Condition
 	features   []string
+	missing    []string // see lacks
 }
 
 // OverviewOf returns the overview of a manager's cluster, given its status. A part that cannot be read says so.
@@ -57,14 +63,42 @@ func OverviewOf(ctx context.Context, server *local.Server, status *Status) *Over
 		}
 		return mark
 	}
-	result := &Overview{Mail: line(o.mail()), Backups: o.backups(), Standby: line(o.standby()), Alerts: o.alerts()}
+	result := &Overview{Balancing: line(o.balancing())}
+	result.Mail, result.Backups, result.Standby, result.Alerts = line(o.mail()), o.backups(), line(o.standby()), o.alerts()
 	if n, _ := server.Store.CountPoolsWithout(ctx, phpfpm.CurrentMark); n > 0 { // the line of the sites shows an error
 		result.Note = "an older version of iwx configured " + human.Count(n, "PHP site", "PHP sites") + "; once all servers are upgraded, run: iwx-site template apply default"
 	}
-	result.Balancing = line(o.balancing())
 	all, secure, databases, err := server.Store.CountSites(ctx)
 	result.Sites, result.Certificates, result.Databases = line(o.sites(all), err), line(o.certificates(secure), err), line(o.databases(databases), err)
+	result.Unused = o.unused()
+	if !status.Uses.Hosts() { // A cluster that hosts should have the other parts too, so it keeps their lines.
+		result.Unused = append(result.Unused, o.missing...)
+		result.Missing = append(o.missing, "hosting")
+	}
 	return result
+}
+
+// unused returns the parts for hosting that the cluster does not use.
+func (o *overview) unused() (parts []string) {
+	if !o.Uses.Sites {
+		parts = append(parts, "sites", "certificates")
+	}
+	if !o.Uses.Databases {
+		parts = append(parts, "databases")
+	}
+	if !o.Uses.Mail {
+		parts = append(parts, "mail")
+	}
+	if !o.Uses.Snapshots && !o.Uses.HasCustomerData() {
+		parts = append(parts, "backups")
+	}
+	return parts
+}
+
+// lacks returns the line of a part that any cluster can use and this one does not, and records it as missing.
+func (o *overview) lacks(part, next string) human.Mark {
+	o.missing = append(o.missing, part)
+	return o.notSetUp("", next)
 }
 
 // notSetUp returns the line of a part that is not in use. next is the command that starts it, unless a feature has yet
@@ -107,9 +141,9 @@ func (o *overview) balancing() (human.Mark, error) {
 	case err != nil:
 		return human.Mark{}, err
 	case len(setup.VIPs) == 0:
-		return o.notSetUp("", "iwx-lb vip add IP"), nil
+		return o.lacks("balancing", "iwx-lb vip add IP"), nil
 	case len(setup.Policies) == 0:
-		return o.notSetUp("", "iwx-lb add web"), nil
+		return o.lacks("balancing", "iwx-lb add web"), nil
 	case setup.Stopped:
 		return human.Mark{Text: "stopped: iwx-lb start", Level: human.Warn}, nil
 	}
@@ -190,9 +224,12 @@ func (o *overview) backups() human.Mark {
 
 func (o *overview) standby() (human.Mark, error) {
 	standby, err := o.Store.Standby(o.ctx)
+	if err != nil {
+		return human.Mark{}, err
+	}
 	i := slices.IndexFunc(o.Nodes, func(r nodestatus.Row) bool { return r.ID == standby.Node })
 	if i < 0 {
-		return o.notSetUp("", "iwx-node edit NAME --standby"), err
+		return o.lacks("standby", "iwx-node edit NAME --standby"), nil
 	}
 	row := &o.Nodes[i]
 	if row.Status.Mirror == nil && len(condition.NeedingAttention(row.Conditions)) == 0 {
@@ -207,7 +244,7 @@ func (o *overview) alerts() human.Mark {
 		to = append(to, "a command")
 	}
 	if len(to) == 0 {
-		return o.notSetUp("", "iwx-cluster-setup config set alert.mail=ADDRESS")
+		return o.lacks("alerts", "iwx-cluster-setup config set alert.mail=ADDRESS")
 	}
 	return o.judge("to "+human.JoinAtMost(to, 2), condition.KindAlert)
 }

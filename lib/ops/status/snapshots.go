@@ -41,7 +41,7 @@ func (r *inspection) reportFiles() error {
 		if !last.FailedAt.IsZero() {
 			r.add(condition.KindSnapshot, "failed", condition.Failed, "not all databases were dumped: "+last.Error, "iwx-backup create --if-configured")
 		}
-		r.note(condition.KindRepository, "not set", "sites and mailboxes are not backed up; see iwx-backup(7)")
+		r.note(condition.KindRepository, "not set", r.snapshotContents()+" are not backed up; see iwx-backup(7)")
 		return nil
 	}
 	if since, err := r.Store.MailLost(r.Ctx); err != nil {
@@ -51,6 +51,18 @@ func (r *inspection) reportFiles() error {
 	}
 	r.reportSnapshot(last)
 	return r.reportVerification(last)
+}
+
+// snapshotContents names what snapshots would save in this cluster.
+func (r *inspection) snapshotContents() string {
+	hasSites := r.Uses.Sites || r.Uses.Databases
+	switch {
+	case hasSites && !r.Uses.Mail:
+		return "sites"
+	case r.Uses.Mail && !hasSites:
+		return "mailboxes"
+	}
+	return "sites and mailboxes"
 }
 
 // withTimer adds to a hint how to see why a unit has not run.

@@ -54,9 +54,19 @@ type Status struct {
 	Verified time.Time // when snapshots were last verified
 	Profile  converge.Status
 	Exports  any // what a manager exports
+	Uses     prereq.Usage
 
 	unaudited error // why the sites' databases could not be checked
 	slowAudit bool  // that has timed out
+}
+
+// Concerns reports whether advice is about something that the cluster uses. Scripts get all advice regardless.
+func (s *Status) Concerns(advice condition.Condition) bool {
+	switch advice.Kind {
+	case condition.KindReserve, condition.KindRepository:
+		return s.Uses.HasCustomerData()
+	}
+	return true
 }
 
 // inspection collects a Status.

@@ -36,7 +36,7 @@ func TestPromoteWarnsOfFirewall(t *testing.T) {
 	if err := p.checkHost(); err != nil {
 		t.Error(err)
 	}
-	for _, want := range []string{"warning: firewall: firewalld is active", " 2049/tcp 2481/tcp 3307/tcp "} {
+	for _, want := range []string{"warning: firewall: firewalld is active", " 2049/tcp 2481/tcp 3307/tcp;"} {
 		if !strings.Contains(stderr.String(), want) {
 			t.Errorf("standard error lacks %q:\n%s", want, &stderr)
 		}

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/setup"
+	"iwx/lib/ops/setup/feature"
 	"iwx/lib/ops/status"
 	"iwx/lib/queue"
 	"iwx/lib/state"
@@ -119,6 +120,8 @@ func (r *restore) checkHost() error {
 		return err
 	}
 	s := r.PreflightHost(preflight.Manager)
+	usage := feature.InUseBy(r.Ctx, r.backup.store, &r.Config)
+	s.Uses = &usage
 	held, err := r.backup.store.Standby(r.Ctx)
 	if err != nil {
 		return err

@@ -89,8 +89,8 @@ func (v *managerVerb) Run(c *cli.Context) error {
 		here.Notef("the load balancing engine is %s", name)
 	}
 	here.PrintStart()
-	here.Notef("next: iwx-cluster-setup enable web php database mail backups firewall")
-	here.Notef("then, for each node: iwx-node add NAME --ssh root@HOST")
+	here.Notef("next, for each node: iwx-node add NAME --ssh root@HOST")
+	here.Notef("to have iwx set up hosting too, see THE HOSTING PATH in iwx-tutorial(7)")
 	return nil
 }
 

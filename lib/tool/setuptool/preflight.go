@@ -19,7 +19,8 @@ type preflightVerb struct {
 	Address  ip     `placeholder:"IP" complete:"address" help:"With --root: the server's own address."`
 }
 
-// Run makes all checks and prints them. The exit code is 3 when one fails.
+// Run makes the checks and prints them. People get those for what the cluster uses, and scripts get all. The exit code
+// is 3 when one fails, which those for unused parts never do.
 func (v *preflightVerb) Run(c *cli.Context) error {
 	if v.Role != "" && v.Role != string(preflight.Manager) && v.Role != string(preflight.Node) {
 		return fault.New(fault.Usage, "--role %q: expected manager or node", v.Role)
@@ -45,7 +46,7 @@ func (v *preflightVerb) Run(c *cli.Context) error {
 	} else if manager, err = netip.ParseAddrPort(v.Manager); err != nil && v.Manager != "" {
 		return fault.New(fault.Usage, "--manager %q: expected IP or IP:PORT", v.Manager)
 	}
-	checks, err := here.Preflight(role, v.QuorumIP.Addr, manager)
+	checks, err := here.Preflight(role, v.QuorumIP.Addr, manager, !v.Human())
 	if err != nil {
 		return err
 	}

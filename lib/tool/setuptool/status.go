@@ -65,9 +65,13 @@ func (v *statusVerb) Run(c *cli.Context) error {
 	if v.Human() {
 		summary = r.summary(c.Now())
 	}
-	if r.overview != nil && v.Human() && v.Columns == nil && c.IsTerminal(c.Stdout) { // fit the page on one screen
-		details := []string{"role", "cluster", "cluster_id", "port", "position", "head", "profile_desired", "profile_reached", "certificate_expires", "set_up", "last_snapshot"}
-		table.Columns = slices.DeleteFunc(table.Columns, func(c cli.Column[*statusPage]) bool { return slices.Contains(details, c.Name) })
+	if r.overview != nil && v.Human() && v.Columns == nil {
+		hidden := r.overview().Unused
+		if c.IsTerminal(c.Stdout) { // fit the page on one screen
+			hidden = slices.Concat(hidden, []string{"role", "cluster", "cluster_id", "port", "position", "head",
+				"profile_desired", "profile_reached", "certificate_expires", "set_up", "last_snapshot"})
+		}
+		table.Columns = slices.DeleteFunc(table.Columns, func(c cli.Column[*statusPage]) bool { return slices.Contains(hidden, c.Name) })
 	}
 	if err := table.Show(c, v.Output, r, summary...); err != nil {
 		return err
@@ -97,12 +101,16 @@ func (r *statusPage) summary(now time.Time) []human.Mark {
 		lines = append(lines, human.Mark{Text: scope + r.managerPlace})
 	}
 	for _, c := range slices.Concat(r.Own, nodestatus.All(r.Nodes)) {
-		if c.Advice {
+		if c.Advice && r.Concerns(c) {
 			lines = append(lines, human.Mark{Text: "  note: " + c.Describe(now)})
 		}
 	}
 	if r.overview != nil && r.overview().Note != "" {
 		lines = append(lines, human.Mark{Text: "  note: " + r.overview().Note})
+	}
+	if r.overview != nil && r.overview().Missing != nil {
+		missing := strings.Join(r.overview().Missing, ", ")
+		lines = append(lines, human.Mark{Text: "  note: not set up: " + missing + "; see iwx-tutorial(7)"})
 	}
 	return append([]human.Mark{{Text: verdict}}, lines...)
 }
