@@ -26,6 +26,7 @@ const shell = "set -o pipefail -e; cd \"$(cat /run/typed 2>/dev/null || echo ~)\
 // follow runs the commands in some sections of a manual page, or in items of its lists, as a reader would
 // type them. The prompt has the name of the server, "manager# "; "all# " stands for the manager and the
 // nodes web1 and web2. The output that the page shows is skipped. In the commands, adapt replaces the examples.
+// The standard output is what the reader sees: each command, and all that it prints.
 func (s *session) follow(ts *testscript.TestScript, neg bool, args []string) {
 	never(ts, neg)
 	usage(ts, len(args) > 1, "follow PAGE SECTION...")
@@ -43,7 +44,7 @@ func (s *session) follow(ts *testscript.TestScript, neg bool, args []string) {
 			if c.server == "all" {
 				servers = []string{"manager", "web1", "web2"}
 			}
-			ts.Logf("%s# %s", c.server, c.text)
+			fmt.Fprintf(ts.Stdout(), "%s# %s", c.server, c.text)
 			var output sync.Map
 			err := s.lab.each(servers, func(v *Server) error {
 				out, err := s.enter(v, c.text)
@@ -51,7 +52,7 @@ func (s *session) follow(ts *testscript.TestScript, neg bool, args []string) {
 				return err
 			})
 			if out, ok := output.Load(servers[0]); ok {
-				ts.Logf("%s", out)
+				fmt.Fprintf(ts.Stdout(), "%s", out)
 			}
 			ts.Check(err)
 		}
