@@ -170,7 +170,7 @@ func mirrorCondition(m *cluster.MirrorStatus, now time.Time) condition.Condition
 	c := condition.Condition{Kind: condition.KindMirror, State: "ok", Since: cluster.TimeFromMillis(m.LastFullCopy)}
 	if m.LastFullCopy == 0 {
 		c.State, c.Temporary, c.Since = "incomplete", true, cluster.TimeFromMillis(m.Since)
-		c.Detail = "the first copy of the site files has not finished"
+		c.Detail = "the first copy of the shared files has not finished"
 		if m.Received > 0 {
 			c.Detail += "; " + human.Size(m.Received) + " so far"
 		}
@@ -196,7 +196,7 @@ func mirrorCondition(m *cluster.MirrorStatus, now time.Time) condition.Condition
 	}
 	c.Severity, c.Hint = condition.Warning, hint
 	if m.LastFullCopy != 0 {
-		c.State, c.Detail = "old", "the standby's copy of the site files is from "+human.Age(wait.Since(c.Since, now))+" ago"
+		c.State, c.Detail = "old", "the standby's copy of the shared files is from "+human.Age(wait.Since(c.Since, now))+" ago"
 	}
 	if reason != "" {
 		c.Detail += ": " + reason

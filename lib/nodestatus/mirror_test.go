@@ -21,7 +21,7 @@ func TestMirrorLag(t *testing.T) {
 		{2 * time.Minute, true, "mirror: behind: files changed in the last 2m may be missing on the standby"},
 		{5 * time.Minute, false, "mirror: ok"},
 		{7 * time.Minute, false, "mirror: behind: files changed in the last 7m may be missing on the standby"},
-		{16 * time.Minute, true, "mirror: old for 16m: the standby's copy of the site files is from 16m ago"},
+		{16 * time.Minute, true, "mirror: old for 16m: the standby's copy of the shared files is from 16m ago"},
 	} {
 		status := &cluster.MirrorStatus{LastFullCopy: now.Add(-c.lag).UnixMilli(), Interval: 300_000, Continuous: c.continuous}
 		if got := mirrorCondition(status, now).Describe(now); got != c.want {

@@ -34,7 +34,7 @@ func (here *Host) listStrandedFiles() error {
 	copied, now, count := cluster.TimeFromMillis(nodes[i].Status.Mirror.LastFullCopy), here.Now(), 0
 	shares := []string{mailserver.Mailboxes}
 	if config, err := conf.Load(here.Ctx, here.Paths.Config); err != nil {
-		here.Warnf("cannot check for site files that are missing on the standby: %v", err)
+		here.Warnf("cannot check for shared files that are missing on the standby: %v", err)
 	} else if config.Storage.Server == "" {
 		shares = append(shares, config.Storage.Paths()...)
 	}

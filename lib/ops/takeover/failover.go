@@ -104,7 +104,7 @@ func (p *promotion) fence() error {
 		if p.known.fencesBroken() {
 			state = "cannot hand over"
 		}
-		err := p.Ask("the manager at %s %s. If it is still running, any further changes to its files and databases will be lost. Is it powered off or disconnected from the network?", p.Identity.Manager, state)
+		err := p.Ask("the manager at %s %s. If it is still running, whatever it still writes will be lost. Is it powered off or disconnected from the network?", p.Identity.Manager, state)
 		if fault.CodeOf(err) == fault.Usage {
 			err = fault.Hint(fault.New(fault.Usage, "the manager at %s %s but may still be running, and there is no terminal to ask for confirmation", p.Identity.Manager, state),
 				"if you are sure it is off: iwx-standby promote --fenced")

@@ -50,7 +50,7 @@ func (p *promotion) recordFormer(f *stranded.Former) error {
 // takeInventory lists the site files. It comes after they are served, because it takes as long as a run of the mirror.
 func (p *promotion) takeInventory() error {
 	p.databases.refreshLogins() // as early as the server can be reached at the quorum IP
-	defer p.AnnounceIfSlow("list the site files for the old manager's return")()
+	defer p.AnnounceIfSlow("list the shared files for the old manager's return")()
 	if err := os.RemoveAll(string(mailcopy.SpoolOf(mirrorDir(p.Server)))); err != nil {
 		return err
 	}

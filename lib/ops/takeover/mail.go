@@ -89,7 +89,7 @@ func (p *promotion) reportLosses() {
 		p.Notef("database writes that the old manager confirmed without this server are missing, such as any after %s; their IDs, such as order numbers, will be used again", stamp(p.known.lastHeard()))
 	}
 	if len(p.known.Spec.Shares) > 0 {
-		p.Notef("recent uploads and queued mail are unavailable until the old manager rejoins")
+		p.Notef("what only the old manager has, such as recent uploads, is unavailable until it rejoins")
 	}
 }
 

@@ -20,7 +20,7 @@ import (
 // awaitNodes waits up to --timeout until the other nodes have connected, and have sent the records that the backup
 // lacks. If the time runs out, merge says what is missing.
 func (p *promotion) awaitNodes() error {
-	p.Notef("this server now serves the sites; waiting for the other nodes")
+	p.Notef("this server now serves as the manager; waiting for the other nodes")
 	return p.awaitRecords(func(id string) bool { return id != p.stored.Node })
 }
 
@@ -192,7 +192,7 @@ func (p *promotion) finish() error {
 	serveSites(p.Host)          // this node may not have replayed the last changes
 	_ = warnOfLostSites(p.Host) // created after the last run of the mirror
 	warnOfBacklog(p.Host)
-	p.Notef("next, on the old manager, to make it the standby and recover its stranded mail and files: iwx-standby rejoin")
+	p.Notef("next, on the old manager, to make it the standby and recover what only it has: iwx-standby rejoin")
 	p.Notef("if it is gone for good, choose another standby: iwx-node edit NAME --standby")
 	if err := p.enter(Done); err != nil {
 		return err

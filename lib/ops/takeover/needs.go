@@ -122,7 +122,7 @@ func (s *survey) needs() (list []need) {
 		}})
 	}
 	if ownShares(config) != nil {
-		fromPreflight(prereq.NameNFSServer, "the nodes would have no site files")
+		fromPreflight(prereq.NameNFSServer, "the nodes would have no shared files")
 	}
 	if uses(func(c *desired.Cluster) bool { return len(c.Balancing.VIPs) > 0 && !c.Balancing.External }) {
 		program("nft", "nftables", "SFTP customers would get a host key warning")

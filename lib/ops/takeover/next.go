@@ -164,7 +164,7 @@ func nextInSwitchover(f Facts) Step {
 			"the manager at %s is responding, so it is not off; a cluster must never have two managers", f.Manager)
 	case f.Last == Probe && len(f.Spec.Shares) > 0 && f.Mirror.LastFullCopy.IsZero() && !f.Force:
 		return refuse("check the progress on the manager: iwx-node show "+f.Name+"\nto copy them now and then continue: iwx-standby promote --force",
-			"this server has not finished its first copy of the site files, which can take hours")
+			"this server has not finished its first copy of the shared files, which can take hours")
 	}
 	steps := []Step{
 		step(CheckHost, "the manager is responding, so this is a switchover"),
@@ -258,11 +258,11 @@ func (f Facts) behind() time.Duration {
 func (f Facts) describeFiles() string {
 	switch {
 	case len(f.Spec.Shares) == 0:
-		return "the site files are on the external server"
+		return "the shared files are on the external server"
 	case f.Mirror.LastFullCopy.IsZero():
-		return "site files are missing: the first run of the mirror never finished"
+		return "shared files are missing: the first run of the mirror never finished"
 	}
-	text := "site files as of " + stamp(f.Mirror.AsOf())
+	text := "shared files as of " + stamp(f.Mirror.AsOf())
 	if slices.Equal(f.Spec.Shares, []string{mailserver.Mailboxes}) {
 		text = "mailboxes as of " + stamp(f.Mirror.AsOf())
 	}
@@ -286,7 +286,8 @@ func (f Facts) lastHeard() time.Time {
 // describeSilence says how long the manager may have worked without this server. The standby cannot tell a manager that
 // is off from one that it could not reach, or from its own downtime, so that is all the time since their last contact.
 func (f Facts) describeSilence() string {
-	return fmt.Sprintf("this server may have been out of touch with the manager for %s, since %s; if the manager ran after that time, its later files, mail and database writes are missing here",
+	return fmt.Sprintf("this server may have been out of touch with the manager for %s, since %s; "+
+		"if the manager ran after that time, its later writes are missing here",
 		strings.TrimSpace(human.Age(wait.Since(f.lastHeard(), f.Now))), stamp(f.lastHeard()))
 }
 

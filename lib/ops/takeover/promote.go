@@ -215,7 +215,7 @@ func (p *promotion) unlock() {
 func (p *promotion) readStandby() (err error) {
 	p.key, err = standby.Key(p.StandbyKey).Read()
 	if errors.Is(err, fs.ErrNotExist) {
-		return fault.Hint(fault.New(fault.Failed, "node %s is not the standby: it has neither the backup key nor the site files", p.Identity.Name),
+		return fault.Hint(fault.New(fault.Failed, "node %s is not the standby: it has neither the backup key nor the shared files", p.Identity.Name),
 			"run this on the standby: iwx-standby promote\nif there is none, use the recovery key on a server outside the cluster: iwx-cluster-setup restore FILE")
 	}
 	if err != nil {

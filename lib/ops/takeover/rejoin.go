@@ -146,7 +146,7 @@ func (r *rejoining) describe() error {
 		m := r.remountOf(share)
 		r.Printf("would change the mount point %s to %s in %s\n", m.from, m.to, m.fstab)
 	}
-	err := r.Printf("would rejoin the cluster as the standby %s, merge the mail and files that only this server has, and keep the rest in %s\n",
+	err := r.Printf("would rejoin the cluster as the standby %s, merge what only this server has, and keep the rest in %s\n",
 		r.plan.Name, filepath.Dir(r.plan.Aside))
 	if err != nil || !r.isStillManager() {
 		return err
@@ -430,7 +430,7 @@ func move(ctx context.Context, from, to string) error {
 
 // merge sends the manager what only this server has, and prints the conflicts.
 func (r *rejoining) merge() error {
-	defer r.AnnounceIfSlow("merge the mail and files that only this server has")()
+	defer r.AnnounceIfSlow("merge what only this server has")()
 	client, err := r.ManagerClient(r.Ctx, nil, r.Now)
 	if err != nil {
 		return err

@@ -74,7 +74,7 @@ func (p *promotion) mount() error {
 		err = systemd.Do(p.Ctx, "restart", mounts...)
 	}
 	if err != nil {
-		return fault.Hint(fmt.Errorf("site files: %w", err), "fix the cause, then: iwx-standby promote")
+		return fault.Hint(fmt.Errorf("shared files: %w", err), "fix the cause, then: iwx-standby promote")
 	}
 	for _, share := range shares {
 		vhost.DropLocalViews(share)

@@ -122,7 +122,7 @@ func (p *promotion) copyMost() error {
 	var took time.Duration
 	for i, limit := range []time.Duration{10 * time.Second, longCopy} {
 		began := p.Now()
-		if err := p.copy("copy the site files", standby.Mirror{Scan: i == 0 && p.known.Until.IsZero()}); err != nil {
+		if err := p.copy("copy the shared files", standby.Mirror{Scan: i == 0 && p.known.Until.IsZero()}); err != nil {
 			return err
 		}
 		took = p.Now().Sub(began)

@@ -25,6 +25,7 @@ const lasting = 45 * time.Second
 func AwaitStandby(ctx context.Context, s *local.Server, name string, limit time.Duration) (waits string, lacks []cluster.Lack, err error) {
 	databases, _ := database.OnManager(ctx, s)
 	took, idle := wait.Stopwatch(), wait.Stopwatch()
+	var failure copyFailure
 	err = wait.Until(ctx, wait.Every(250*time.Millisecond), func() (bool, error) {
 		nodes, err := s.Store.Statuses(ctx)
 		i := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.Name == name })
@@ -39,6 +40,10 @@ func AwaitStandby(ctx context.Context, s *local.Server, name string, limit time.
 			return false, cmp.Or(err, fault.New(fault.Failed, "node %s is no longer the standby", name))
 		} else if chosen.Recipient == "" {
 			n.Status.Mirror = nil // It has not sent its key yet, so any report is from an earlier time as the standby.
+		}
+		if failure.persists(n, took()) {
+			err := fault.New(fault.Unhealthy, "the standby %s cannot copy the files: %s", name, failure.text)
+			return false, fault.Hint(err, "fix the cause, then: iwx-node edit %s --standby --wait", name)
 		}
 		if waits = underWay(n, databases); waits != "" {
 			idle = wait.Stopwatch()
@@ -64,6 +69,28 @@ func AwaitStandby(ctx context.Context, s *local.Server, name string, limit time.
 		return false, fault.Hint(fault.New(fault.Unhealthy, "the standby %s cannot take over: %s", name, waits), "%s\nthen: iwx-node edit %s --standby --wait", hint, name)
 	})
 	return waits, lacks, err
+}
+
+// copyFailure is the error with which the attempts at a standby's first copy have ended.
+type copyFailure struct {
+	text  string
+	since time.Duration
+}
+
+// persists takes the standby's latest report, and tells whether its attempts keep failing alike, without progress. now
+// is the time since the wait began.
+func (f *copyFailure) persists(n *cluster.Node, now time.Duration) bool {
+	m := n.Status.Mirror
+	switch {
+	case m == nil, m.LastFullCopy >= m.Since, n.Status.Running != 0, m.Error == "" && m.Received > 0:
+		*f = copyFailure{}
+		return false
+	case m.Error == "": // The next attempt has just begun.
+		return false
+	case m.Error != f.text:
+		*f = copyFailure{text: m.Error, since: now}
+	}
+	return now-f.since > lasting
 }
 
 // underWay returns what a standby is still doing, or "". Copies from an earlier time as the standby do not count.
