@@ -3,12 +3,12 @@ package state
 import (
 	"cmp"
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"path"
 	"slices"
 
+	"iwx/lib/cluster"
 	"iwx/lib/queue"
 )
 
@@ -19,10 +19,15 @@ import (
 // so the others are there in case later ones are withdrawn.
 const pushesPerPath = 16
 
+// unknownPath stands in the index for an entry whose contents were lost with a manager. It may have been a sensitive
+// push, which the nodes erase once they have run it.
+const unknownPath = ""
+
 // PushedPath is one of the paths that a push names.
 type PushedPath struct {
 	Path     string
 	Seq      uint64
+	Targets  queue.Targets
 	UndoneBy uint64 // the undo of the push, or 0
 
 	recovered bool // the server that queued the push had lost it
@@ -65,6 +70,9 @@ func (t *tx) indexRecovered(r *queue.Record) error {
 	if err != nil {
 		return err
 	}
+	if r.Body == nil {
+		return t.exec(`REPLACE INTO pushed (path, seq, recovered) VALUES (?, ?, ?)`, unknownPath, r.Seq, isOwn)
+	}
 	return t.indexPush(r.Seq, r.Body, isOwn)
 }
 
@@ -97,13 +105,9 @@ func (s *Store) PushesOf(ctx context.Context, paths []string) ([]PushedPath, err
 func (t *tx) pushesOf(paths []string, after uint64) ([]PushedPath, error) {
 	var found []PushedPath
 	collect := func(condition, name string) error {
-		query := `SELECT path, seq, undone_by, recovered FROM pushed WHERE seq > ?2 AND ` + condition
-		return t.each(query, []any{name, after}, func(rows *sql.Rows) error {
-			var p PushedPath
-			err := rows.Scan(&p.Path, &p.Seq, &p.UndoneBy, &p.recovered)
-			found = append(found, p)
-			return err
-		})
+		more, err := t.pushesWhere(`seq > ?2 AND `+condition, name, after)
+		found = append(found, more...)
+		return err
 	}
 	asked := map[string]bool{}
 	for _, name := range paths {
@@ -121,25 +125,65 @@ func (t *tx) pushesOf(paths []string, after uint64) ([]PushedPath, error) {
 	slices.SortFunc(found, func(a, b PushedPath) int {
 		return cmp.Or(cmp.Compare(b.Seq, a.Seq), cmp.Compare(a.Path, b.Path))
 	})
-	return slices.Compact(found), nil
+	return slices.CompactFunc(found, func(a, b PushedPath) bool { return a.Seq == b.Seq && a.Path == b.Path }), nil
 }
 
-// PushedSince is the error of AppendUnlessPushed. It has the newest of the pushes in the way.
-type PushedSince struct{ PushedPath }
+// pushesWhere returns the rows of the index that match an SQL condition.
+func (t *tx) pushesWhere(condition string, args ...any) ([]PushedPath, error) {
+	columns := func(p *PushedPath) []any {
+		return []any{&p.Path, &p.Seq, asTargets(&p.Targets), &p.UndoneBy, &p.recovered}
+	}
+	return all(t, columns, `SELECT path, seq, targets, undone_by, recovered FROM pushed JOIN log USING (seq) WHERE `+condition, args...)
+}
 
-func (e *PushedSince) Error() string {
+// LastMissedUnknown returns the newest entry that other servers have run, but this one has not, and whose contents are
+// lost. It returns 0 if none follows the record after.
+func (s *Store) LastMissedUnknown(ctx context.Context, after uint64) (uint64, error) {
+	lost, err := get(ctx, s, func(t *tx) ([]PushedPath, error) {
+		return t.pushesWhere(`path = ? AND seq > ? ORDER BY seq DESC`, unknownPath, after)
+	})
+	if err != nil {
+		return 0, err
+	}
+	for _, entry := range lost {
+		standing, _, err := s.StandingOf(ctx, entry)
+		if err != nil || standing == Missed {
+			return entry.Seq, err
+		}
+	}
+	return 0, nil
+}
+
+// Overtaken is the error of AppendUnlessOvertaken.
+type Overtaken struct {
+	Seq  uint64 // the newest of the entries in the way
+	Path string // what it has pushed; "" for a command that has run on the manager
+}
+
+func (e *Overtaken) Error() string {
+	if e.Path == "" {
+		return fmt.Sprintf("entry %d has run on this server in the meantime", e.Seq)
+	}
 	return fmt.Sprintf("entry %d has pushed %s in the meantime", e.Seq, queue.Quote(e.Path))
 }
 
-// AppendUnlessPushed is like Append, but fails with a *PushedSince if a push of one of the paths follows the record after.
-func (s *Store) AppendUnlessPushed(ctx context.Context, paths []string, after uint64, drafts ...Draft) (queue.OpID, error) {
+// AppendUnlessOvertaken is like Append, but fails with an *Overtaken if an entry that follows the record after may have
+// changed one of the paths on all servers: a push of it, or any command of iwx-queue run.
+func (s *Store) AppendUnlessOvertaken(ctx context.Context, paths []string, after uint64, drafts ...Draft) (queue.OpID, error) {
 	return put(ctx, s, func(t *tx) (queue.OpID, error) {
 		later, err := t.pushesOf(paths, after)
 		if err != nil {
 			return queue.OpID{}, err
 		}
 		if len(later) > 0 {
-			return queue.OpID{}, &PushedSince{later[0]}
+			return queue.OpID{}, &Overtaken{Seq: later[0].Seq, Path: later[0].Path}
+		}
+		var lastRun uint64
+		if err := t.row(`SELECT coalesce(max(seq), 0) FROM ran_on_manager`, nil, []any{&lastRun}); err != nil {
+			return queue.OpID{}, err
+		}
+		if lastRun > after {
+			return queue.OpID{}, &Overtaken{Seq: lastRun}
 		}
 		return t.appendNew(drafts)
 	})
@@ -198,9 +242,14 @@ func (s *Store) standingOfEntry(ctx context.Context, seq uint64, recovered bool)
 		return Missed, err
 	}
 	for _, void := range voids {
-		if void.Node == "" || void.Disposition == queue.Cancelled {
+		if void.Node != "" && void.Disposition != queue.Cancelled {
+			continue
+		}
+		hasQueuedIt := terms.ManagerIn(epoch) == term.Server && seq >= backlog.Start && !recovered
+		if hasQueuedIt {
 			return Withdrawn, nil
 		}
+		return s.standingOfCancelled(ctx, queue.OpID{Epoch: epoch, Seq: seq}, term.Server)
 	}
 	for _, void := range voids {
 		if void.Node != term.Server || void.Record < backlog.Start {
@@ -226,4 +275,18 @@ func (s *Store) standingOfEntry(ctx context.Context, seq uint64, recovered bool)
 		return Applied, nil
 	}
 	return Missed, nil
+}
+
+// standingOfCancelled returns the standing of a cancelled entry that the manager has not queued itself. The nodes that
+// had run it by then keep its files.
+func (s *Store) standingOfCancelled(ctx context.Context, op queue.OpID, manager string) (Standing, error) {
+	ranOn, err := getAll(ctx, s, column[string], `SELECT node FROM attempt WHERE epoch = ? AND seq = ? AND outcome = ?`,
+		op.Epoch, op.Seq, cluster.OutcomeDone)
+	if err != nil {
+		return Missed, err
+	}
+	if len(ranOn) > 0 && !slices.Contains(ranOn, manager) {
+		return Missed, nil
+	}
+	return Withdrawn, nil
 }

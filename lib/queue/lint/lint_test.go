@@ -365,16 +365,19 @@ func FuzzLint(f *testing.F) {
 
 func TestInputs(t *testing.T) {
 	tests := map[string]string{
-		"/root/setup.sh --fast":               "/root/setup.sh",
-		"bash -e /root/setup.sh /tmp/out":     "/root/setup.sh",
-		"sudo -u ann python3 /opt/job.py":     "/opt/job.py",
-		"cd /opt && /root/setup.sh":           "/root/setup.sh",
-		"cp /root/a /root/b /etc":             "/root/a /root/b",
-		"install -m 600 /root/key /etc/key":   "/root/key",
-		"install -d /opt/a /opt/b":            "",
-		"apt-get install -y /root/x.deb curl": "/root/x.deb",
-		"rm -f /root/old":                     "",
-		"touch /root/x && /root/x":            "",
+		"/root/setup.sh --fast":               "sh /root/setup.sh",
+		"bash -e /root/setup.sh /tmp/out":     "sh bash /root/setup.sh",
+		"sudo -u ann python3 /opt/job.py":     "sh sudo python3 /opt/job.py",
+		"cd /root && ./setup.sh":              "sh /root/setup.sh",
+		"./setup.sh":                          "sh",
+		"echo start && /root/setup.sh":        "sh /root/setup.sh",
+		"echo true >/root/x; sh /root/x":      "sh sh",
+		"cp /root/a /root/b /etc":             "sh cp /root/a /root/b",
+		"install -m 600 /root/key /etc/key":   "sh install /root/key",
+		"install -d /opt/a /opt/b":            "sh install",
+		"apt-get install -y /root/x.deb curl": "sh apt-get /root/x.deb",
+		"rm -f /root/old":                     "sh rm",
+		"touch /root/x && /root/x":            "sh touch",
 	}
 	for line, want := range tests {
 		got := strings.Join(Inputs(&queue.Command{Argv: []string{"sh", "-c", line}}), " ")

@@ -2,32 +2,54 @@ package lint
 
 import (
 	"path"
+	"slices"
 	"strings"
 
 	"iwx/lib/queue"
 	"iwx/lib/sys/lists"
 )
 
-// Inputs returns the absolute paths of the files without which c cannot begin: its program, the script of an
-// interpreter, and the files that it copies or installs. Like Missing, it does not judge the later commands of a script,
-// since the earlier ones may create their files.
+// Inputs returns the files without which c cannot begin: its program, the script of an interpreter, and the files that it
+// copies or installs. Each is an absolute path, or the bare name of a program. Like Missing, it does not judge the later
+// commands of a script, since the earlier ones may create their files.
 func Inputs(c *queue.Command) []string {
-	var files []string
+	var files, written []string
+	dir := "" // where the script has changed to
+	add := func(name string) {
+		if !path.IsAbs(name) {
+			name = path.Join(dir, name)
+		}
+		if path.IsAbs(name) && !slices.Contains(written, name) {
+			files = append(files, name)
+		}
+	}
 	for _, s := range simpleCommands(c) {
-		files = append(files, s.argv[0])
+		switch s.program() {
+		case "set", "export", "umask", "echo", "printf":
+			continue
+		case "cd":
+			dir = strings.Join(s.args(), " ")
+			continue
+		case "tee": // A redirection to a file appears as tee.
+			written = append(written, s.args()...)
+			continue
+		}
+		if strings.Contains(s.argv[0], "/") {
+			add(s.argv[0])
+		} else {
+			files = append(files, s.argv[0])
+		}
 		_, wraps := s.wrapped()
 		_, isScript := s.script()
 		if wraps || isScript {
 			continue
 		}
-		switch s.program() {
-		case "cd", "set", "export", "umask", "tee": // A redirection to a file appears as tee.
-			continue
+		for _, name := range s.inputs() {
+			add(name)
 		}
-		files = append(files, s.inputs()...)
 		break
 	}
-	return lists.Filter(files, path.IsAbs)
+	return files
 }
 
 // inputs returns the arguments that a well-known program reads as files.

@@ -31,7 +31,7 @@ func (b *Batch) ShareDirectory(ctx context.Context, command *queue.Command) ([]l
 	if err != nil || nodes == "" {
 		return nil, err
 	}
-	finding := missingOn(path, nodes)
+	finding := b.missingOn(path, nodes)
 	finding.Remedy = "if the command does not need it, add --cwd /\n" + finding.Remedy
 	return []lint.Finding{finding}, nil
 }

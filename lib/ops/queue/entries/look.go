@@ -3,13 +3,10 @@ package entries
 import (
 	"context"
 	"fmt"
-	"os"
 	"time"
 
 	"iwx/lib/cluster"
 	"iwx/lib/ops/node/adhoc"
-	"iwx/lib/queue"
-	"iwx/lib/queue/lint"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
@@ -18,7 +15,11 @@ import (
 type Presence struct {
 	Lacking []string // the names of the nodes that have nothing there
 	Links   int      // the number of nodes that have a symbolic link there
+	Others  int      // and of those that have anything else
 }
+
+// lookLimit is the time that a node has for a test.
+const lookLimit = 5 * time.Second
 
 // The exit codes of lookScript, beside 0 for anything else.
 const (
@@ -38,6 +39,8 @@ func (b *Batch) LookAt(ctx context.Context, path string) (Presence, error) {
 	}
 	for _, answer := range answers {
 		switch {
+		case answer.Outcome == cluster.OutcomeDone:
+			found.Others++
 		case answer.Outcome != cluster.OutcomeFailed:
 		case answer.Code == foundNothing:
 			found.Lacking = append(found.Lacking, answer.Server)
@@ -59,7 +62,7 @@ func (b *Batch) askCurrent(ctx context.Context, argv ...string) ([]adhoc.Answer,
 	if current == nil {
 		return nil, nil
 	}
-	return adhoc.Ask(ctx, b.Server, current, 5*time.Second, nil, argv...)
+	return adhoc.Ask(ctx, b.Server, current, lookLimit, nil, argv...)
 }
 
 // lacking returns the names of the current nodes on which test(1) is false for these arguments, or "".
@@ -68,43 +71,16 @@ func (b *Batch) lacking(ctx context.Context, arguments ...string) (string, error
 	if err != nil {
 		return "", err
 	}
+	return deniedBy(answers), nil
+}
+
+// deniedBy returns the names of the nodes on which a test was false, or "".
+func deniedBy(answers []adhoc.Answer) string {
 	var names []string
 	for _, answer := range answers {
 		if answer.Outcome == cluster.OutcomeFailed && answer.Code == 1 {
 			names = append(names, answer.Server)
 		}
 	}
-	return human.JoinAtMost(names, 12), nil
-}
-
-// maxInputs limits the files of one command that the nodes are asked for.
-const maxInputs = 8
-
-// MissingInputs returns a finding for the first file that the command needs by its absolute path, and that this server
-// has but a node lacks.
-func (b *Batch) MissingInputs(ctx context.Context, command *queue.Command) ([]lint.Finding, error) {
-	isHere := func(path string) bool {
-		_, err := os.Stat(path)
-		return err == nil
-	}
-	inputs := lists.Filter(lint.Inputs(command), isHere)
-	for _, path := range inputs[:min(len(inputs), maxInputs)] {
-		nodes, err := b.lacking(ctx, "-e", path)
-		if err != nil {
-			return nil, err
-		}
-		if nodes != "" {
-			return []lint.Finding{missingOn(path, nodes)}, nil
-		}
-	}
-	return nil, nil
-}
-
-// missingOn returns the finding for a file that the named nodes lack.
-func missingOn(path, nodes string) lint.Finding {
-	return lint.Finding{
-		Name:   "cwd",
-		Detail: fmt.Sprintf("%s is missing on %s, where the command would probably fail", queue.Quote(path), nodes),
-		Remedy: "to copy it first: iwx-queue push " + queue.Quote(path),
-	}
+	return human.JoinAtMost(names, 12)
 }

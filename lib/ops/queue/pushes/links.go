@@ -46,7 +46,7 @@ func (d *Draft) checkLinkedParents(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if found.Links > 0 && found.Links == len(d.Nodes) {
+		if found.Links > 0 && found.Others == 0 && found.Lacking == nil {
 			continue
 		}
 		fact := fmt.Sprintf("%s is a symbolic link to %s on this server", queue.Quote(link.Path), queue.Quote(link.Target))

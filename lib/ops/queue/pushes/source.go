@@ -7,6 +7,7 @@ import (
 	"path"
 	"slices"
 
+	"iwx/lib/cluster"
 	"iwx/lib/ops/queue/catchup"
 	"iwx/lib/ops/queue/entries"
 	"iwx/lib/queue"
@@ -39,7 +40,11 @@ func (d *Draft) CheckSource(ctx context.Context) error {
 		}
 		switch standing {
 		case state.Applied:
-			current[pushed.Path] = true
+			if err := d.checkLostSecret(ctx, pushed, current); err != nil {
+				return err
+			}
+			// A push to some nodes says nothing about what the others have.
+			current[pushed.Path] = d.isWithin(pushed.Targets)
 		case state.Missed:
 			if err := d.checkMissed(ctx, pushed, missed, current); err != nil {
 				return err
@@ -47,6 +52,30 @@ func (d *Draft) CheckSource(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// isWithin reports whether the targets of an earlier push include all nodes of this one.
+func (d *Draft) isWithin(earlier queue.Targets) bool {
+	if earlier.Scope != queue.ScopeNodes {
+		return true
+	}
+	return !slices.ContainsFunc(d.Nodes, func(n cluster.Node) bool { return !slices.Contains(earlier.Nodes, n.ID) })
+}
+
+// checkLostSecret fails for a sensitive push if the nodes have run a lost entry since the last push of its path. That
+// may have been the secret's next version.
+func (d *Draft) checkLostSecret(ctx context.Context, last state.PushedPath, current pathSet) error {
+	name := d.firstShared(last.Path, current)
+	if !d.options.Sensitive || name == "" {
+		return nil
+	}
+	lost, err := d.Server.Store.LastMissedUnknown(ctx, last.Seq)
+	if err != nil || lost == 0 {
+		return err
+	}
+	err = fault.New(fault.Failed, "nothing was pushed, since %s may be out of date here: the nodes have run the sensitive entry %d, "+
+		"which was lost with the former manager", queue.Quote(name), lost)
+	return d.hintAtComparison(err)
 }
 
 // checkMissed fails if the push would go back on an entry that the manager has missed. It would not if the manager has
@@ -93,8 +122,27 @@ func (d *Draft) refuseMissed(name string, missed uint64) error {
 	}
 	err := fault.New(fault.Failed, "nothing was pushed, since %s may be out of date here: this server has never run entry %d, "+
 		"which has changed it on the nodes", queue.Quote(name), missed)
-	return fault.Hint(err, "to see what the nodes have: iwx-queue push --diff %s\n"+
-		"once the files here are right, repeat this push with --force", queue.Join(namedPaths(d.Push)))
+	return d.hintAtComparison(err)
+}
+
+// hintAtComparison adds the way out to a refusal.
+func (d *Draft) hintAtComparison(err error) error {
+	return fault.Hint(err, "to see what the nodes have: %s\nonce the files here are right, repeat this push with --force", d.compareCommand())
+}
+
+// compareCommand returns the command that shows what this push would change on the nodes.
+func (d *Draft) compareCommand() string {
+	argv := []string{"iwx-queue", "push", "--diff"}
+	if d.options.Sensitive {
+		argv = append(argv, "--sensitive")
+	}
+	if d.options.Follow {
+		argv = append(argv, "--follow-links")
+	}
+	if d.options.Delete {
+		argv = append(argv, "--delete")
+	}
+	return queue.Join(append(argv, namedPaths(d.Push)...))
 }
 
 // firstDifference returns a path at which a push would replace or lacks what an earlier one has left, or "". It ignores
@@ -129,17 +177,17 @@ func isSameVersion(a, b queue.Item) bool {
 	return isSameKind && a.Mode == b.Mode && a.Owner == b.Owner && a.Group == b.Group && bytes.Equal(a.Content, b.Content)
 }
 
-// appendIfNewest appends the records of the push, unless a push of newer files has been queued since it read its own.
+// appendIfNewest appends the records of the push, unless an entry has given the nodes newer files since it read its own.
 // That takes no lock, so that a slow or stuck reload holds up no other push.
 func (d *Draft) appendIfNewest(ctx context.Context, drafts ...state.Draft) (queue.OpID, error) {
 	readAt := d.readAt
 	for {
-		first, err := d.Server.Store.AppendUnlessPushed(ctx, namedPaths(d.Push), readAt, drafts...)
-		var other *state.PushedSince
+		first, err := d.Server.Store.AppendUnlessOvertaken(ctx, namedPaths(d.Push), readAt, drafts...)
+		var other *state.Overtaken
 		if !errors.As(err, &other) {
 			return first, err
 		}
-		// The other push has read its files before it was queued, so what is here now is at least as new.
+		// The other entry was done with the files here before it was queued, so they are now at least as new.
 		readAt = other.Seq
 		now, err := readFiles(ctx, d.Server, d.options)
 		if err == nil && slices.EqualFunc(now.Items, d.Push.Items, isSameItem) {
@@ -149,8 +197,7 @@ func (d *Draft) appendIfNewest(ctx context.Context, drafts ...state.Draft) (queu
 			d.Server.Warnf("the next push with --if-changed may not reload on this server: %v", err)
 		}
 		err = fault.New(fault.Failed, "nothing was queued: %v, and the files here have changed since this push read them", other)
-		return first, fault.Hint(err, "to see whether the nodes still lack anything: iwx-queue push --diff %s\n"+
-			"if they do, repeat this push", queue.Join(namedPaths(d.Push)))
+		return first, fault.Hint(err, "to see whether the nodes still lack anything: %s\nif they do, repeat this push", d.compareCommand())
 	}
 }
 
