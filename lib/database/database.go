@@ -1,6 +1,6 @@
 // Package database creates, dumps and restores the sites' databases on the cluster's MariaDB or MySQL server. If
-// that server is the manager's MariaDB, it also keeps a Replica on the standby. All work is done by mariadb(1) and
-// mariadb-dump(1), which no other package runs.
+// that server is the manager's MariaDB, it also keeps a Replica on the standby. All work is done by MariaDB's own
+// programs: mariadb(1), mariadb-dump(1), mariadb-backup(1), mariadb-binlog(1) and mariadb-install-db(1).
 //
 // A site can have a database of its own, and its user can have more: see site.Site.EachDatabase. Each has an account
 // with the same name and all privileges on it. These names contain only letters, digits, - and _, so statements can
