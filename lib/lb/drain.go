@@ -36,8 +36,8 @@ func (v *View) reportExternalDrain(p *Policy, m *member, r *MemberReport) {
 	r.Unasked = slices.Contains(pulse.Unasked, p.Name()) && !v.refuses(p, m)
 }
 
-// refuses reports whether a server is known to accept no connections for a policy. A fallback that is not a member is
-// not checked, so only its listening sockets tell.
+// refuses reports whether a server is known to accept no connections for a policy. A manager that is not a member may
+// have no check, so only its listening sockets tell.
 func (v *View) refuses(p *Policy, m *member) bool {
 	return m == nil || m.Pulse != nil && (m.grade == dead || !p.HasMember(m.ID)) &&
 		!m.Pulse.ListensAt(m.used.addr) && !(v.Setup.KeepsVIP(p) && m.Pulse.ListensAt(p.Key()))

@@ -56,9 +56,9 @@ func TestAllSmallPools(t *testing.T) {
 		}
 	}
 	for size, choices := range map[int][]facts{2: mixes(roles, checks, faults, false, true), 4: mixes(roles[:3], checks[:3], faults[:2], false)} {
-		choices = slices.DeleteFunc(choices, func(f facts) bool { return f.role == "no member" && f.check != "unknown" })
+		nodes := slices.DeleteFunc(slices.Clone(choices), func(f facts) bool { return f.role == "no member" && f.check != "unknown" })
 		for _, manager := range choices {
-			grow([]facts{manager}, choices, size)
+			grow([]facts{manager}, nodes, size)
 		}
 	}
 }
@@ -110,7 +110,8 @@ func viewOf(pool []facts, fallback Fallback) *View {
 func checkVisitors(pool []facts, fallback Fallback, f facts, gets bool) error {
 	alternative := fallback == ToManager && pool[0].sound() ||
 		slices.ContainsFunc(pool, func(o facts) bool { return o.role == "member" && o.sound() })
-	failsEverywhere := !slices.ContainsFunc(pool, func(o facts) bool { return o.check != "wrong" && o.role != "no member" })
+	failsEverywhere := !slices.ContainsFunc(pool, func(o facts) bool { return o.check != "wrong" && o.role != "no member" }) &&
+		(fallback != ToManager || pool[0].check != "passes")
 	switch {
 	case gets && alternative && (f.knownBroken() || f.check == "wrong"):
 		return fmt.Errorf("%+v gets visitors, although a healthy server could", f)

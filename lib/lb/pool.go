@@ -112,6 +112,7 @@ const (
 	healthy  grade = iota
 	outdated       // some sites may be missing
 	suspect        // its check fails or has not run, which may be the fault of the check
+	late           // its check gets no answer in time, because it hangs or is overloaded
 	broken         // its self-test, its storage or a program that the sites need has failed
 	silent         // it does not respond to the manager at all
 	dead           // its check has failed hard
@@ -190,6 +191,8 @@ func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
 		m.grade = silent
 	case s.Unfit != "" || m.selfTest.Evict:
 		m.grade = broken
+	case down && m.verdict.Late:
+		m.grade = max(m.grade, late)
 	case down, unchecked && (!m.in || !p.HasMember(s.ID)):
 		m.grade = max(m.grade, suspect)
 	}
@@ -202,7 +205,7 @@ func (p *pool) preferHealthiest() {
 	for _, m := range eligible {
 		best = min(best, m.grade)
 	}
-	if m := p.manager(); m != nil && p.policy.Fallback == ToManager && best > outdated {
+	if m := p.manager(); m != nil && p.policy.Fallback == ToManager && best > outdated && canReplace(m, eligible, best) {
 		best = min(best, m.grade)
 	}
 	for _, m := range p.members {
@@ -216,12 +219,18 @@ func (p *pool) preferHealthiest() {
 		return cmp.Or(cmp.Compare(b.grade, a.grade), a.verdict.Since.Compare(b.verdict.Since))
 	})
 	for _, m := range slices.Backward(eligible) {
-		slow := m.grade == suspect && m.verdict.Last.Outcome == health.TimedOut && !m.verdict.New
+		slow := m.grade == late && m.verdict.Last.Outcome == health.TimedOut && !m.verdict.New
 		if m.avoided && (m.grade == outdated || slow) && serving > 0 && 3*serving < len(eligible) {
 			m.avoided = false
 			serving++
 		}
 	}
+}
+
+// canReplace reports whether the fallback may take the load of less healthy members, whose best grade is given. If
+// they may only be overloaded, it has to pass its check, and to amount to a third of the pool.
+func canReplace(fallback *member, members []*member, best grade) bool {
+	return best != late || fallback.grade < suspect && len(members) <= 3
 }
 
 // manager returns the manager, even if it is not a member of the policy, or nil if the policy cannot reach it.

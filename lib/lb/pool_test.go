@@ -340,10 +340,42 @@ func TestSlowServersKeepAThirdOfThePool(t *testing.T) {
 	v := scene(5).tell("USSSSS")
 	for id, verdict := range v.Verdicts {
 		verdict.Last = health.Result{Outcome: health.TimedOut, Reason: "connected, no response within 2s"}
+		verdict.Late = verdict.State == health.Down
 		v.Verdicts[id] = verdict
 	}
 	if got := v.outcome(); got != "manager=100 web5=100" {
 		t.Error(got)
+	}
+}
+
+// TestLateServers gives each server a series of results: a pass (+), a wrong answer (w) or a timeout (t).
+func TestLateServers(t *testing.T) {
+	outcomes := map[rune]health.Outcome{'+': health.OK, 'w': health.Failed, 't': health.TimedOut}
+	for _, tt := range []struct{ name, results, want string }{
+		{"a hang is worse than a wrong answer", "+www +wwwt +www", "web2=100"},
+		{"it answers again", "+www +wwwtw +www", "web1=100 web2=100"},
+		{"a third stays", "+www +www +ttt +ttt +ttt", "web1=100 web4=100"},
+		{"one pass does not earn it the whole load", "+www +ttt+ +ttt", "web1=100 web2=100"},
+		{"a healthy fallback replaces a small pool", "+ +ttt +ttt", "manager=100 | manager"},
+		{"but not a large one", "+ +ttt +ttt +ttt +ttt", "web1=100 web2=100 web3=100 web4=100"},
+		{"unless that answers wrongly", "+ +www +www +www +www", "manager=100 | manager"},
+	} {
+		results := strings.Fields(tt.results)
+		v := scene(len(results) - 1).tell(strings.Repeat("U", len(results)))
+		p := &v.Setup.Policies[0]
+		for _, node := range v.Servers[1:] {
+			p.Only = append(p.Only, node.ID)
+		}
+		clear(v.Verdicts)
+		for i, target := range Targets(v.Setup, v.Servers) {
+			for _, letter := range results[i] {
+				result := health.Result{Outcome: outcomes[letter]}
+				v.Verdicts[target.ID] = v.Verdicts[target.ID].Step(p.Check.WithDefaults(), result, epoch)
+			}
+		}
+		if got := v.outcome(); got != tt.want {
+			t.Errorf("%s: got %s, want %s", tt.name, got, tt.want)
+		}
 	}
 }
 

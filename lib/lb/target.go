@@ -15,8 +15,8 @@ func TargetID(policy netip.AddrPort, server string, addr netip.AddrPort) string 
 	return policy.String() + " " + server + " " + addr.String()
 }
 
-// Targets returns everything to check: each service on each server that its policy may
-// use, in the order of the policies. It leaves out a server without an address that the
+// Targets returns everything to check: each service on its policy's members and
+// fallback, in the order of the policies. It leaves out a server without an address that the
 // policy can use.
 func Targets(setup Setup, servers []Server) []health.Target {
 	var list []health.Target
@@ -24,7 +24,7 @@ func Targets(setup Setup, servers []Server) []health.Target {
 		p := &setup.Policies[i]
 		for j := range servers {
 			s := &servers[j]
-			if !p.HasMember(s.ID) {
+			if !p.MayUse(s.ID) {
 				continue
 			}
 			for _, d := range s.destinations(p, setup.Forwarding(p)) {
@@ -106,7 +106,7 @@ func ComparePulses(setup Setup, s Server, before, after *health.Pulse, now time.
 	change := PulseChange{Lost: map[string]health.Result{}}
 	for i := range setup.Policies {
 		p := &setup.Policies[i]
-		if !p.HasMember(s.ID) {
+		if !p.MayUse(s.ID) {
 			continue
 		}
 		for _, d := range s.destinations(p, setup.Forwarding(p)) {

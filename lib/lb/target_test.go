@@ -75,7 +75,7 @@ func TestDestinations(t *testing.T) {
 		if tt.change != nil {
 			tt.change(&p)
 		}
-		p.Only = []string{"id1"}
+		p.Only, p.Fallback = []string{"id1"}, ToNone
 		v.Setup.Engine, v.Setup.Policies = tt.engine, []Policy{p}
 		v.Servers[1].Proxied = []string{"http", "https"}
 		targets := Targets(v.Setup, v.Servers)

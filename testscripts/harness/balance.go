@@ -90,7 +90,7 @@ func (s *site) close() {
 }
 
 // serve starts a web server that answers with its name, or ends it: serve ADDR NAME,
-// ! serve ADDR.
+// ! serve ADDR. With a third word, it answers with status 500 (error), or never (hang).
 func serve(ts *testscript.TestScript, neg bool, args []string) {
 	all := ts.Value(sites{}).(map[string]*site)
 	switch {
@@ -102,12 +102,19 @@ func serve(ts *testscript.TestScript, neg bool, args []string) {
 		c := ts.Value(visitors{}).(*crowd)
 		c.ends = append(c.ends, end)
 		return
-	case neg || len(args) != 2:
-		ts.Fatalf("usage: serve ADDR NAME, or ! serve ADDR to end it")
+	case neg || len(args) != 2 && (len(args) != 3 || args[2] != "error" && args[2] != "hang"):
+		ts.Fatalf("usage: serve ADDR NAME [error|hang], or ! serve ADDR to end it")
 	}
 	l, err := net.Listen("tcp", args[0])
 	ts.Check(err)
-	s := &site{done: make(chan struct{}), server: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	s := &site{done: make(chan struct{}), server: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if slices.Contains(args[2:], "hang") {
+			<-r.Context().Done()
+			return
+		}
+		if slices.Contains(args[2:], "error") {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
 		io.WriteString(w, args[1]+"\n")
 	})}}
 	go func() {

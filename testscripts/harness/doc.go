@@ -41,6 +41,7 @@
 //	in-pool PORT SERVER  wait until that balancer counts a server as healthy
 //	cache ROOT           start the page cache there likewise; its name is ROOT/cache
 //	serve ADDR NAME      start a web server at ADDR that answers with NAME; ! serve ADDR ends it
+//	serve ADDR NAME HOW  likewise, but with status 500 if HOW is error, and without an answer if it is hang
 //	exec visit ADDR [N]  send N requests, and print how many each server answered
 //	visits ADDR RATE     send this many requests a second
 //	visited              end that, and fail if a request was lost

@@ -47,7 +47,7 @@ type Checker struct {
 	Probe   func(ctx context.Context, t Target) Result // at the level of t.Check; ends by itself: Prober.Probe
 	Now     func() time.Time
 	Log     *slog.Logger
-	Changed func(id string, before, after Verdict) // called when State or Hard changes, in order for each target; must not call Submit
+	Changed func(id string, before, after Verdict) // called when State, Hard or Late changes, in order for each target; must not call Submit
 
 	mu         sync.Mutex
 	began      time.Time // the beginning of the intervals
@@ -301,13 +301,13 @@ func (c *Checker) probe(ctx context.Context, w *watchedTarget, p *probe, target 
 	}
 }
 
-// applyResult applies the result of a probe to the verdict of its target. If the state or its hardness
+// applyResult applies the result of a probe to the verdict of its target. If the state or the kind of failure
 // changes, it logs that and calls c.Changed.
 func (c *Checker) applyResult(w *watchedTarget, o finishedProbe) {
 	w.order.Lock()
 	defer w.order.Unlock()
 	t, before, after := c.step(w, o)
-	if before.State == after.State && before.Hard == after.Hard {
+	if before.State == after.State && before.Hard == after.Hard && before.Late == after.Late {
 		return
 	}
 	level := slog.LevelInfo

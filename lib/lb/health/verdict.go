@@ -24,6 +24,7 @@ type Verdict struct {
 	Since  time.Time `json:"since"`
 	Last   Result    `json:"last"`           // of the last probe
 	Hard   bool      `json:"hard,omitempty"` // Down: its latest failure was hard, so that no rule may keep the target in
+	Late   bool      `json:"late,omitempty"` // Down: its latest failure was a timeout
 	New    bool      `json:"new,omitempty"`  // Down: it has not worked yet
 	Fails  int       `json:"fails,omitempty"`
 	Passes int       `json:"wins,omitempty"`
@@ -64,7 +65,7 @@ func (v Verdict) WeightPercent(slow time.Duration, now time.Time) int {
 // Step returns the verdict after one more result:
 //
 //   - a hard failure takes the target out at once, and so do Fall soft ones in a row;
-//   - while it is out, its latest failure decides whether that is hard;
+//   - while it is out, its latest failure decides whether that is hard, or late;
 //   - Rise good answers in a row bring it back, with a slow start;
 //   - the first good answer ever counts at once and without a slow start: when the checker
 //     restarts, the services already have their traffic;
@@ -93,7 +94,7 @@ func (v Verdict) Step(c Check, r Result, now time.Time) Verdict {
 			if v.Passes < c.Rise || now.Before(v.Until) {
 				return v
 			}
-			v.State, v.Since, v.Hard, v.New, v.Passes = Up, now, false, false, 0
+			v.State, v.Since, v.Hard, v.Late, v.New, v.Passes = Up, now, false, false, false, 0
 			if c.Slow > 0 {
 				v.State = Starting
 			}
@@ -104,11 +105,11 @@ func (v Verdict) Step(c Check, r Result, now time.Time) Verdict {
 		return v
 	}
 
-	hard := r.Outcome.Hard()
+	hard, late := r.Outcome.Hard(), r.Outcome == TimedOut
 	v.Passes = 0
 	v.Fails = min(v.Fails+1, c.Fall)
 	if v.State == Down {
-		v.Hard = hard
+		v.Hard, v.Late = hard, late
 		return v
 	}
 	if !hard && v.Fails < c.Fall {
@@ -116,7 +117,7 @@ func (v Verdict) Step(c Check, r Result, now time.Time) Verdict {
 	}
 
 	// It goes down. If it came back only recently, it has to wait.
-	v.State, v.Since, v.Hard, v.New = Down, now, hard, v.State == Unknown
+	v.State, v.Since, v.Hard, v.Late, v.New = Down, now, hard, late, v.State == Unknown
 	if !now.Before(v.Until) {
 		v.Wait, v.Until = 0, time.Time{}
 		return v

@@ -59,7 +59,7 @@ func (v *probeVerb) Run(c *cli.Context, b *balancing) error {
 		one := b.Setup
 		one.Policies = b.Setup.Policies[i : i+1]
 		for _, target := range lb.Targets(one, servers) {
-			if ids == nil || slices.Contains(ids, target.Host) {
+			if p.HasMember(target.Host) && (ids == nil || slices.Contains(ids, target.Host)) {
 				list = append(list, probed{Target: target, policy: p, server: b.Name(target.Host)})
 			}
 		}
