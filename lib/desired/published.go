@@ -178,6 +178,22 @@ func (c *Cluster) WithPublish(publish lb.Publish, vips ...netip.Addr) *Cluster {
 	return &changed
 }
 
+// AfterPromotion returns the cluster with the standby's addresses in place of the manager's. Without a standby, that is c.
+func (c *Cluster) AfterPromotion() *Cluster {
+	standby := c.member(c.Standby.Node)
+	if standby == nil || !standby.Address.IsValid() {
+		return c
+	}
+	outward, routesIPv6 := c.outward(standby.Address)
+	changed := *c
+	changed.Identity = new(*c.Identity)
+	changed.Identity.Address, changed.Outward, changed.Source6 = standby.Address, outward, netip.Addr{}
+	if routesIPv6 {
+		changed.Source6 = host.OfFamily(outward, netip.IPv6Unspecified())
+	}
+	return &changed
+}
+
 // ReleaseKept gives lb.PublishAuto to each virtual IP of an earlier version for which that changes no address. Call it
 // before a change of the balancing, so that only those that are published against the default remain exempt from it.
 func (c *Cluster) ReleaseKept() {

@@ -7,6 +7,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/lb"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 )
 
@@ -101,6 +102,23 @@ func TestPublishedWithoutSharedPorts(t *testing.T) {
 		c.Balancing.Engine, c.Mail.Revision = "haproxy", "1"
 		if got := words(c.Published().Mail); got != want {
 			t.Errorf("%s: got %s", vips, got)
+		}
+	}
+}
+
+func TestPublishedAfterPromotion(t *testing.T) {
+	for _, tt := range []struct{ vips, standby, want string }{
+		{"10.0.0.100 3306", "10.0.0.2", "10.0.0.100"},
+		{"10.0.0.100 3306", "203.0.113.2 2001:db8::2", "203.0.113.2 2001:db8::2"},
+		{"192.0.2.80 http", "203.0.113.2", "192.0.2.80"},
+	} {
+		c := clusterWith("203.0.113.1", tt.vips)
+		network := &host.Network{Outward: lists.Map(strings.Fields(tt.standby), netip.MustParseAddr)}
+		c.Members = []cluster.Registration{{ID: "id1", Membership: cluster.Member, Address: netip.MustParseAddr("10.0.0.2"), Network: network}}
+		c.Standby.Node = "id1"
+		before := c.Published()
+		if got := words(c.AfterPromotion().Published().Sites); got != tt.want || !c.Published().Equal(before) {
+			t.Errorf("%+v: got %s, and %v without the promotion", tt, got, c.Published())
 		}
 	}
 }

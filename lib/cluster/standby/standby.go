@@ -112,6 +112,7 @@ type State struct {
 	Databases bool           `json:"databases,omitempty"` // the sites' databases are on the manager, or it has not been asked yet
 	Lacks     []cluster.Lack `json:"lacks,omitempty"`
 	Public    netip.Addr     `json:"public,omitzero"`    // the manager's address in DNS records
+	Move      string         `json:"move,omitempty"`     // how a promotion would change the addresses of the sites and mail
 	Peers     []netip.Addr   `json:"peers,omitempty"`    // the other servers
 	Units     []string       `json:"units,omitempty"`    // optional ones that are enabled on the manager
 	Settings  string         `json:"settings,omitempty"` // the manager's iwx.toml, which may be later than the backup's

@@ -21,19 +21,28 @@ func Announce(ctx context.Context, server *local.Server, change func(*desired.Cl
 	if err != nil {
 		return err
 	}
-	_, hasZones, err := server.Store.ZonesRevision(ctx)
-	if err != nil {
-		return err
-	}
 	before := c.Published()
 	if err := change(c); err != nil {
 		return err
 	}
-	after := c.Published()
-	if !after.Equal(before) && (hasZones || c.Sites || c.Mail.Revision != "") {
-		server.Notef("this moves %s", describeMove(before, after))
+	text, err := Announcement(ctx, server, before, c)
+	if text != "" {
+		server.Notef("%s", text)
 	}
-	return nil
+	return err
+}
+
+// Announcement returns what Announce says about the present addresses and a future cluster, or "".
+func Announcement(ctx context.Context, server *local.Server, before desired.Published, future *desired.Cluster) (string, error) {
+	after := future.Published()
+	if after.Equal(before) {
+		return "", nil
+	}
+	_, hasZones, err := server.Store.ZonesRevision(ctx)
+	if err != nil || !hasZones && !future.Sites && future.Mail.Revision == "" {
+		return "", err
+	}
+	return "this moves " + describeMove(before, after), nil
 }
 
 // describeMove returns a phrase such as "the sites from 192.0.2.1 to 192.0.2.80".

@@ -25,6 +25,7 @@ import (
 	"iwx/lib/converge/storage"
 	"iwx/lib/database"
 	"iwx/lib/desired"
+	"iwx/lib/desired/zonestate"
 	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
@@ -54,6 +55,7 @@ type Uses struct {
 	Redis    string   `json:"redis"`    // the login in php.redis_login
 
 	Public  netip.Addr       `json:"public,omitzero"` // its address in DNS records
+	Move    string           `json:"move,omitempty"`  // how a promotion would change the addresses of the sites and mail
 	Proxied []netip.AddrPort `json:"proxied"`         // where HAProxy listens, without the mail ports that a takeover frees
 	Ports   []uint16         `json:"ports"`           // that a firewall must open
 	Peers   []netip.Addr     `json:"peers"`           // all servers but the standby
@@ -292,6 +294,9 @@ func FindUses(ctx context.Context, s *local.Server, c *desired.Cluster) (u Uses,
 		u.Redis, _ = atomicfile.ReadText(filepath.Join("/", s.Root, file))
 	}
 	u.Public = c.Public(s.Identity.Address)[0]
+	if u.Move, err = zonestate.Announcement(ctx, s, c.Published(), c.AfterPromotion()); err != nil {
+		return u, err
+	}
 	if b := &c.Balancing; b.Engine == "haproxy" && !s.Config.LB.SharePorts && !b.External && !s.Sandboxed() { // under --root, both may share one network
 		u.Proxied = proxied(c)
 	}

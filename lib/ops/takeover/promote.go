@@ -402,6 +402,7 @@ func (p *promotion) checkHost() (err error) {
 	p.PrintWarnings(check(prereq.NameFirewall))
 	if !p.known.switches() { // a switchover looks again
 		p.warnOfLacks(p.known.Mirror.Lacks)
+		p.announceMove(p.known.Mirror.Move)
 	}
 	// An automatic failover has verified that this server was in touch until the end.
 	if !p.known.Answers && !p.known.Automatic && !p.known.fencesBroken() && p.known.Phase != Released {

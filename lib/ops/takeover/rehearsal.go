@@ -52,7 +52,15 @@ func (p *promotion) checkLacks() error {
 			"%s\nto accept that: iwx-standby promote --force", lacks[i].Hint)
 	}
 	p.warnOfLacks(append(lacks, FindDifferences(p.Ctx, p.Server, uses)...))
+	p.announceMove(uses.Move)
 	return err
+}
+
+// announceMove prints Uses.Move.
+func (p *promotion) announceMove(text string) {
+	if text != "" {
+		p.Notef("%s", text)
+	}
 }
 
 func (p *promotion) warnOfLacks(lacks []cluster.Lack) {

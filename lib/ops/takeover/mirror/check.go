@@ -137,6 +137,7 @@ func (c *Copier) surveyStandby(ctx context.Context, spec *standby.Spec, recipien
 		state.Peers, c.survey = uses.Peers, lastSurvey{} // The firewall was checked for the previous ones.
 	}
 	state.Lacks, state.Units, state.Settings, state.Public = status.Lacks, uses.Units, uses.Settings, uses.Public
+	state.Move = uses.Move
 	return state.Write(spec.Directory)
 }
 
