@@ -27,3 +27,6 @@ func LimitBlockFaults(list []BlockFault) []BlockFault {
 func AdmitsVisitors(proxy string) string {
 	return "rules by address that admit " + proxy + " now admit them"
 }
+
+// ChooseAddress says what visitors can do if a trusted proxy passes on their HTTPS connections without their addresses.
+const ChooseAddress = "can choose any address with X-Forwarded-For"

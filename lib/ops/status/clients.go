@@ -94,6 +94,9 @@ func (r *inspection) hiddenVisitors(m balancer.Member) (c condition.Condition, f
 		c.Detail = "the server does not receive their addresses yet"
 	}
 	c.Detail += "; " + site.AdmitsVisitors("the manager")
+	if !isHTTP && r.Config.LB.ClientAddress && r.clientAddressItem(m, "http").State == converge.StateOK {
+		c.Detail += "; in virtual hosts that do not include iwx's .listen files, they " + site.ChooseAddress
+	}
 	return c, true
 }
 
@@ -111,6 +114,9 @@ func (r *inspection) hiddenBehindExternal(m balancer.Member) (c condition.Condit
 	}
 	if service.ProxyPort() != 0 {
 		c.Detail += fmt.Sprintf(", and a balancer that uses port %d cannot connect", service.ProxyPort())
+		if r.clientAddressItem(m, "http").State == converge.StateOK {
+			c.Detail += "; if it passes TLS through to port 443, visitors " + site.ChooseAddress
+		}
 	}
 	return c, true
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -77,7 +78,12 @@ func (s *Server) addPortHint(port uint16) string {
 	if s.Syntax == "nginx" {
 		return "add this to the server block: include conf.d/iwx-*.listen;"
 	}
-	return fmt.Sprintf("write <VirtualHost *:443 *:%d> there", port)
+	return fmt.Sprintf("write <VirtualHost *:443 *:%d> there, and add this to it: %s", port, s.includePassthrough())
+}
+
+// includePassthrough returns the directive with which a virtual host of Apache reads the file of Passthrough.
+func (s *Server) includePassthrough() string {
+	return "IncludeOptional " + filepath.Join(filepath.Base(s.sites), filepath.Base(s.File(passthroughFile)))
 }
 
 // likenessOf returns what the server blocks need that include the file of Proxied. They all get the same file. So the

@@ -172,7 +172,11 @@ func (r *reviewer) reviewHTTPS() {
 	at := r.front.HTTPS
 	for _, h := range r.missingAt(r.layout, at) {
 		if stopsProxied(h, at.Port()) {
-			r.add(h, fmt.Sprintf("lacks port %d", at.Port()), "so no virtual host here can use the PROXY protocol", r.addPortHint(at.Port()))
+			detail := "so no virtual host here can use the PROXY protocol"
+			if r.believesHeader(h) {
+				detail += ", and its HTTPS visitors " + site.ChooseAddress
+			}
+			r.add(h, fmt.Sprintf("lacks port %d", at.Port()), detail, r.addPortHint(at.Port()))
 			continue
 		}
 		r.add(h, stateWrongHost, fmt.Sprintf("it does not listen on %s, so another one answers its HTTPS visitors", at), r.addPortHint(at.Port()))
@@ -197,6 +201,11 @@ func (r *reviewer) reviewHTTPS() {
 			r.reviewNginxTLS(h)
 		}
 	}
+}
+
+// believesHeader reports whether a virtual host takes the client's address from X-Forwarded-For if the proxy connects.
+func (r *reviewer) believesHeader(h *webconf.VirtualHost) bool {
+	return h.Header.Is("X-Forwarded-For") && r.trustsBalancers(h)
 }
 
 // addStray adds the fault of a virtual host that is at the port for the PROXY protocol, but not at port 443.

@@ -1,11 +1,15 @@
 package vhost
 
 import (
+	"fmt"
 	"net/netip"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"iwx/lib/site"
 )
 
 // TestReviewAcceptsOwnFiles: on real servers, nothing that iwx writes causes a warning, with or without a CDN.
@@ -51,4 +55,60 @@ func TestReviewOfRejectedConfiguration(t *testing.T) {
 			}
 		})
 	}
+}
+
+// handWritten is a server with one file that its administrator has written.
+type handWritten struct {
+	*Server
+	t     *testing.T
+	front Front
+}
+
+func newHandWritten(t *testing.T, name string) *handWritten {
+	at := netip.MustParseAddrPort("127.0.0.2:10443")
+	front := Front{Name: "the manager", Balancers: prefixes("192.0.2.10/32"), Server: at.Addr(), HTTP: true, HTTPS: at}
+	h := &handWritten{Server: installed(t)[name], t: t, front: front}
+	if err := h.MakeDefaultCertificate(); err != nil {
+		t.Fatal(err)
+	}
+	return h
+}
+
+// put applies changes of iwx.
+func (h *handWritten) put(changes ...Change) {
+	h.t.Helper()
+	if err := h.Put(h.t.Context(), changes); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+// write replaces the file. In text, TLS stands for nginx's port 443 and certificate, and INCLUDE for iwx's include.
+func (h *handWritten) write(text string) {
+	tls := "listen 443 ssl; ssl_certificate " + h.defaultCertificate() + "; ssl_certificate_key " + h.defaultCertificate() + ";"
+	text = strings.NewReplacer("TLS", tls, "INCLUDE", "include conf.d/iwx-*.listen;").Replace(text)
+	write(h.t, filepath.Join(h.belowRoot(h.sites), "by-hand.conf"), text)
+}
+
+// expect checks that the file causes one fault, which matches a pattern, or none if that is "".
+func (h *handWritten) expect(text, pattern string) {
+	h.t.Helper()
+	h.write(text)
+	faults := h.Review(h.t.Context(), h.front).Faults
+	if pattern == "" && len(faults) == 0 {
+		return
+	}
+	if pattern == "" || len(faults) != 1 || !regexp.MustCompile(pattern).MatchString(fmt.Sprint(faults[0])) {
+		h.t.Errorf("%s\ngot %+v, want %q", text, faults, pattern)
+	}
+}
+
+// TestReviewOfChosenAddress: the fault of a virtual host without the extra port says whether visitors can choose their
+// address, and Apache's change has both parts.
+func TestReviewOfChosenAddress(t *testing.T) {
+	h := newHandWritten(t, "apache2")
+	h.put(h.Forwarded(h.front.Balancers), h.Passthrough(true))
+	const include = "IncludeOptional sites-enabled/iwx-passthrough.listen"
+	h.expect("<VirtualHost *:443>\n</VirtualHost>\n", site.ChooseAddress+".*:10443> .*"+include)
+	h.expect("<VirtualHost *:443>\n"+include+"\n</VirtualHost>\n", "PROXY protocol write")
+	h.expect("<VirtualHost *:443 *:10443>\n"+include+"\n</VirtualHost>\n", "")
 }
