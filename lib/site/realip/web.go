@@ -2,9 +2,13 @@ package realip
 
 import (
 	"context"
+	"errors"
+	"regexp"
+	"strings"
 
 	"iwx/lib/site/siteitem"
 	"iwx/lib/site/vhost"
+	"iwx/lib/sys/fault"
 )
 
 // web is a web server, for HTTP without TLS or for one of the items above.
@@ -43,7 +47,7 @@ func (w web) put(ctx context.Context, spec siteitem.ClientAddress) (changed bool
 		}
 	}
 	err = w.Put(ctx, w.changes(spec))
-	return err == nil, err
+	return err == nil, inOneLine(err)
 }
 
 func (w web) drop(ctx context.Context) error { return w.Put(ctx, w.changes(siteitem.ClientAddress{})) }
@@ -84,7 +88,7 @@ func (w webTLS) put(ctx context.Context, spec siteitem.ClientAddress) (changed b
 		return false, nil
 	}
 	if err != nil {
-		return false, err
+		return false, inOneLine(err)
 	}
 	return changed, w.RecordCovered()
 }
@@ -97,4 +101,18 @@ func (w webTLS) keepsListener(ctx context.Context, spec siteitem.ClientAddress) 
 
 func (w webTLS) drop(ctx context.Context) error {
 	return w.Put(ctx, []vhost.Change{w.Proxied(siteitem.ClientAddress{}.Listen, nil)})
+}
+
+// inOneLine returns an error with the web server's own message in its first line, which is all that the status of a
+// profile keeps. Of nginx's output it uses only the fatal line, without its time and process.
+func inOneLine(err error) error {
+	if err == nil || !strings.Contains(err.Error(), "\n") {
+		return err
+	}
+	text := strings.Join(strings.Fields(fault.Message(err)), " ")
+	fatal := regexp.MustCompile(`\[emerg\] (?:\d+#\d+: )?(.+)`).FindStringSubmatch(err.Error())
+	if fatal != nil {
+		text = "nginx rejects the configuration: " + fatal[1]
+	}
+	return &fault.Error{Code: fault.CodeOf(err), Hint: fault.HintOf(err), Err: errors.New(text)}
 }

@@ -21,12 +21,14 @@ type Front struct {
 	Balancers []netip.Prefix // its addresses
 	Server    netip.Addr     // the address to which it connects
 	HTTP      bool           // it forwards HTTP, and the server has the file of Forwarded
+	HTTPFails bool           // it forwards HTTP, but the file of Forwarded could not be installed
 	HTTPS     netip.AddrPort // where it wants to forward HTTPS with the PROXY protocol; zero if it does not
 }
 
 // The states of a site.BlockFault, besides that of visitors who appear as the proxy.
 const (
 	stateUnchecked = "cannot be checked"
+	stateConflict  = "conflicts with iwx"
 	stateWrongHost = "visitors reach the wrong one"
 	stateWrongPort = "sees the wrong port"
 )
@@ -51,6 +53,9 @@ func (s *Server) Review(ctx context.Context, front Front) Review {
 		r.addRejection(rejection)
 	}
 	// The blocks may explain a rejection: for one without a certificate, nginx names only the file that it includes.
+	if err == nil {
+		r.reviewHeaders()
+	}
 	if err == nil && front.HTTP {
 		r.reviewHTTP()
 	}
@@ -96,6 +101,34 @@ func (r *reviewer) addHidden(block, scheme, why, change string) {
 	r.faults = lists.AppendNew(r.faults, hidden)
 }
 
+// reviewHeaders finds the real_ip_header directives that keep nginx from accepting iwx's: it allows only one in a block.
+func (r *reviewer) reviewHeaders() {
+	for _, h := range r.layout.hosts {
+		needsListen := r.front.HTTPS.IsValid() && listensOn(h, 443) &&
+			(h.Includes(r.File(proxiedFile)) || stopsProxied(h, r.front.HTTPS.Port()))
+		for _, header := range h.Headers {
+			block, conflicts := blockName(h), needsListen
+			if header.Inherited {
+				block, conflicts = "configuration of "+r.Name, r.front.HTTPFails
+			}
+			if !conflicts || header.File == r.File(forwardedFile) || header.File == r.File(proxiedFile) {
+				continue
+			}
+			r.faults = lists.AppendNew(r.faults, site.BlockFault{
+				Block:  block,
+				State:  stateConflict,
+				Detail: "nginx does not accept iwx's real_ip_header next to " + header.Text,
+				Change: removeHeader(header),
+			})
+		}
+	}
+}
+
+// removeHeader returns the change for a directive that names another source of the client's address.
+func removeHeader(header webconf.Setting) string {
+	return "remove " + header.Text + "; for a CDN, set lb.cdn instead"
+}
+
 // reviewHTTP checks that each virtual host at port 80 takes the client's address from X-Forwarded-For.
 func (r *reviewer) reviewHTTP() {
 	isListenFile := func(s webconf.Setting) bool {
@@ -129,7 +162,7 @@ func (r *reviewer) addOtherHeader(h *webconf.VirtualHost) {
 	if h.Header.Inherited {
 		block = "configuration of " + r.Name
 	}
-	r.addHidden(block, "HTTP", "it ignores X-Forwarded-For", "remove "+h.Header.Text+"; for a CDN, set lb.cdn instead")
+	r.addHidden(block, "HTTP", "it ignores X-Forwarded-For", removeHeader(h.Header))
 }
 
 // trustsBalancers reports whether a virtual host accepts a client's address from all balancers. A host name or a file

@@ -112,3 +112,12 @@ func TestReviewOfChosenAddress(t *testing.T) {
 	h.expect("<VirtualHost *:443>\n"+include+"\n</VirtualHost>\n", "PROXY protocol write")
 	h.expect("<VirtualHost *:443 *:10443>\n"+include+"\n</VirtualHost>\n", "")
 }
+
+// TestReviewOfSecondHeader: the fault names the real_ip_header that keeps nginx from accepting iwx's.
+func TestReviewOfSecondHeader(t *testing.T) {
+	h := newHandWritten(t, "nginx")
+	h.front.HTTP, h.front.HTTPFails = false, true
+	h.expect("server { listen 80; }\nserver { TLS INCLUDE }\nreal_ip_header X-Forwarded-For;", `remove real_ip_header X-Forwarded-For .*by-hand.conf:3\)`)
+	h.expect("server { TLS INCLUDE\nreal_ip_header CF-Connecting-IP; }", `remove real_ip_header CF-Connecting-IP .*by-hand.conf:2\)`)
+	h.expect("server { TLS INCLUDE }", "")
+}

@@ -20,6 +20,7 @@ type VirtualHost struct {
 	Trusted []Setting // name the proxies that may report that address
 
 	// The remaining fields are only for nginx.
+	Headers          []Setting // all real_ip_header directives in it and around it, even those that are not in effect
 	HTTP2            bool      // the directive http2 is on
 	AbsoluteRedirect bool      // the redirects that nginx makes itself have a host name
 	PortInRedirect   bool      // they have the port of the connection too
@@ -170,6 +171,7 @@ func (c *config) nginxHost(server directive, outer []directive) *VirtualHost {
 		h.Listens = []Listen{{At: ParseListen("80"), File: server.file}}
 	}
 	h.Header, h.Trusted = in.last("real_ip_header"), in.all("set_real_ip_from")
+	h.Headers = append(scope{own: server.body}.all("real_ip_header"), scope{outer: outer}.all("real_ip_header")...)
 	h.HTTP2 = in.last("http2").Is("on")
 	h.AbsoluteRedirect = !in.last("absolute_redirect").Is("off")
 	h.PortInRedirect, h.PortSettings = !in.last("port_in_redirect").Is("off"), in.all("port_in_redirect")

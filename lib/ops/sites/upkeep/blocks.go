@@ -46,7 +46,7 @@ type BlockWatcher struct {
 // Check reviews the web server's configuration if that or the balancer has changed.
 func (w *BlockWatcher) Check(ctx context.Context) error {
 	front := w.front()
-	if !front.HTTP && !front.HTTPS.IsValid() {
+	if !front.HTTP && !front.HTTPFails && !front.HTTPS.IsValid() {
 		w.stamp = ""
 		return w.record(nil)
 	}
@@ -104,6 +104,8 @@ func (w *BlockWatcher) front() vhost.Front {
 		switch {
 		case item.Name == "http" && state == converge.StateOK:
 			front.Balancers, front.HTTP = spec.Balancers, true
+		case item.Name == "http" && state == converge.StateFailed:
+			front.HTTPFails = true
 		case item.Name == "https" && state != converge.StatePending:
 			front.Balancers, front.HTTPS = spec.Balancers, spec.Listen
 		}
