@@ -67,11 +67,23 @@ func (v *View) Desired() (Table, []ServiceReport) {
 				v.reportExternalDrain(p, m, &r)
 			}
 			r.Others = lists.Map(m.others, func(d destination) netip.AddrPort { return d.addr })
+			r.ProxyFailure = v.proxyFailure(p, m)
 			r.Pending = !v.Setup.External && v.Actual != nil && r.Weight == 0 && servers[r.Addr].Weight > 0
 			reports[i].Members[j] = r
 		}
 	}
 	return table, reports
+}
+
+// proxyFailure returns the MemberReport.ProxyFailure of a member.
+func (v *View) proxyFailure(p *Policy, m *member) health.Result {
+	for _, d := range m.others {
+		verdict := v.verdict(p, m.Server, d)
+		if d.proxy && verdict.State == health.Down && verdict.Last.Reason != "" {
+			return verdict.Last
+		}
+	}
+	return health.Result{}
 }
 
 // pool has the servers of one policy.

@@ -62,6 +62,9 @@ type MemberReport struct {
 	Other              int              `json:"other"`
 	Total              uint64           `json:"total,omitempty"` // see Sessions
 
+	// ProxyFailure is the last check of its port for the PROXY protocol, if that is down and Addr is used instead.
+	ProxyFailure health.Result `json:"proxy_failure,omitzero"`
+
 	// These describe a drain behind an external balancer.
 	Unnoticed bool `json:"unnoticed,omitempty"` // the balancer may not have seen it yet
 	Uncounted bool `json:"uncounted,omitempty"` // the server does not report its connections

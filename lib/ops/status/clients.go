@@ -9,6 +9,7 @@ import (
 	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/lb"
+	"iwx/lib/lb/health"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/site"
@@ -86,9 +87,17 @@ func (r *inspection) hiddenVisitors(m balancer.Member) (c condition.Condition, f
 		c.Advice, c.Severity = false, condition.Warning
 		c.Detail = "the item client-address " + service.Name + " is not applied"
 		c.Hint = "fix the cause, then run on {node}: iwx-cluster-setup profile"
+	case item.State == converge.StateOK && m.ProxyFailure.Outcome == health.Failed:
+		c.Advice, c.Severity = false, condition.Warning
+		c.Detail = fmt.Sprintf("port %d fails its check: %s", service.ProxyPort(), m.ProxyFailure.Reason)
+		c.Hint = fmt.Sprintf("if the default virtual host refuses the check, name one of your sites: "+
+			"iwx-lb edit %s --vip %s --check-host NAME", policy.Name(), policy.VIP)
 	case item.State == converge.StateOK && settled:
 		c.Advice, c.Severity = false, condition.Warning
 		c.Detail = fmt.Sprintf("port %d fails its check", service.ProxyPort())
+		if m.ProxyFailure.Reason != "" {
+			c.Detail += ": " + m.ProxyFailure.Reason
+		}
 		c.Hint = fmt.Sprintf("check that the web server on {node} listens on port %d, and that no firewall blocks it", service.ProxyPort())
 	default:
 		c.Detail = "the server does not receive their addresses yet"
