@@ -278,8 +278,25 @@ func (r *reviewer) reviewNginxTLS(h *webconf.VirtualHost) {
 			"add this to the server block: absolute_redirect off;")
 		return
 	}
-	if h.PortUse.Text != "" {
-		r.add(h, stateWrongPort, fmt.Sprintf("$server_port is %d behind the balancer", port),
-			"use $scheme or the number 443 instead of $server_port in "+h.PortUse.Text)
+	r.reviewPortUse(h)
+}
+
+// reviewPortUse adds the fault of a server block that depends on $server_port. A directive that blocks can share, as in
+// fastcgi_params, is one fault. It may serve port 80 too, so the change cannot be the number 443.
+func (r *reviewer) reviewPortUse(h *webconf.VirtualHost) {
+	use, port := h.PortUse, r.front.HTTPS.Port()
+	if use.Text == "" || use.Inherited && r.ours()(h.File) {
+		return
 	}
+	block := blockName(h)
+	if use.Inherited || use.File != h.File {
+		block = "configuration of " + r.Name
+	}
+	r.faults = lists.AppendNew(r.faults, site.BlockFault{
+		Block:  block,
+		State:  stateWrongPort,
+		Detail: fmt.Sprintf("$server_port is %d behind the balancer", port),
+		Change: fmt.Sprintf("replace each $server_port with $public_port in %s, and add this to the http block: "+
+			"map $server_port $public_port { %d 443; default $server_port; }", use.Text, port),
+	})
 }

@@ -121,3 +121,31 @@ func TestReviewOfSecondHeader(t *testing.T) {
 	h.expect("server { TLS INCLUDE\nreal_ip_header CF-Connecting-IP; }", `remove real_ip_header CF-Connecting-IP .*by-hand.conf:2\)`)
 	h.expect("server { TLS INCLUDE }", "")
 }
+
+// TestReviewOfServerPort: each way in which the extra port reaches an application is one fault, which its change ends.
+func TestReviewOfServerPort(t *testing.T) {
+	h := newHandWritten(t, "nginx")
+	h.put(h.Forwarded(h.front.Balancers), h.Proxied(h.front.HTTPS, h.front.Balancers))
+	block := func(text string) string {
+		return "server { TLS INCLUDE absolute_redirect off; location / { " + text + " } }\n"
+	}
+	const (
+		proxy, php = "proxy_pass http://127.0.0.1:8;", "fastcgi_pass 127.0.0.1:8;"
+		header     = "proxy_set_header X-Forwarded-Port $server_port;\n"
+		parameter  = "fastcgi_param SERVER_PORT $server_port;"
+		public     = "map $server_port $public_port { 10443 443; default $server_port; }"
+		secure     = "map $server_port $secure { 443 on; }\n"
+	)
+	for _, text := range []string{
+		block(parameter + php),
+		header + block(proxy) + block(proxy),
+		secure + block("fastcgi_param HTTPS $secure;"+php),
+		"map $http_x_port $port { '' $server_port; }\n" + block("proxy_set_header X-Port ${port};"+proxy),
+	} {
+		h.expect(text, `sees the wrong port.*by-hand.conf:1\).*`+regexp.QuoteMeta(public))
+		h.expect(strings.ReplaceAll(text, "$server_port", "$public_port")+public, "")
+	}
+	h.expect(header+secure+block(php), "")
+	h.expect(header+block("proxy_set_header Host $host;"+proxy), "")
+	h.expect(block(parameter+"fastcgi_param SERVER_PORT 443;"+php), "")
+}

@@ -175,28 +175,6 @@ func (c *config) nginxHost(server directive, outer []directive) *VirtualHost {
 	h.HTTP2 = in.last("http2").Is("on")
 	h.AbsoluteRedirect = !in.last("absolute_redirect").Is("off")
 	h.PortInRedirect, h.PortSettings = !in.last("port_in_redirect").Is("off"), in.all("port_in_redirect")
-	eachDirective(server.body, func(d *directive) {
-		if h.PortUse.Text == "" && d.needsPort443() {
-			h.PortUse = Setting{Args: d.args, File: d.file, Text: d.withPlace()}
-		}
-	})
+	h.PortUse = portUse(server, outer)
 	return h
-}
-
-// needsPort443 reports whether a directive of nginx compares the port of the connection with 443, or puts it into a
-// redirect or a header for an application.
-func (d *directive) needsPort443() bool {
-	text := strings.Join(d.args, " ")
-	if !strings.Contains(text, "$server_port") && !strings.Contains(text, "${server_port}") {
-		return false
-	}
-	switch d.name {
-	case "if":
-		return strings.Contains(text, "443")
-	case "return":
-		return strings.HasPrefix(d.firstArg(), "30") || len(d.args) == 1
-	case "rewrite", "proxy_set_header", "proxy_redirect":
-		return true
-	}
-	return false
 }
