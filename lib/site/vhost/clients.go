@@ -83,7 +83,16 @@ const proxiedFile = "proxied"
 // Its exceptions are all addresses but the balancers': Apache serves those as ordinary clients
 // (mod_remoteip).
 func (s *Server) Proxied(addr netip.AddrPort, balancers []netip.Prefix) Change {
-	return s.proxied(addr, balancers, likeness{})
+	return s.proxied(addr, balancers, likeness{http2: addr.IsValid() && s.sitesNeedHTTP2Flag()})
+}
+
+// sitesNeedHTTP2Flag reports whether iwx's sites get HTTP/2 by a flag of nginx's listen directive.
+func (s *Server) sitesNeedHTTP2Flag() bool {
+	if s.Syntax != "nginx" {
+		return false
+	}
+	_, flag := s.http2()
+	return flag != ""
 }
 
 // proxied is Proxied with what the server blocks of nginx need in addition.
@@ -92,7 +101,7 @@ func (s *Server) proxied(addr netip.AddrPort, balancers []netip.Prefix, like lik
 	case !addr.IsValid():
 		return Change{Domain: proxiedFile}
 	case s.Syntax == "nginx":
-		_, http2 := s.http2()
+		http2 := ""
 		if like.http2 {
 			http2 = " http2"
 		}

@@ -113,5 +113,7 @@ func (s *Server) likenessOf(l *layout) (like likeness) {
 	like.http2 = slices.ContainsFunc(l.hosts, func(h *webconf.VirtualHost) bool {
 		return !h.HTTP2 && slices.ContainsFunc(h.Listens, func(listen webconf.Listen) bool { return listen.At.Port() == 443 && listen.HTTP2 })
 	})
+	hasSites := slices.ContainsFunc(l.hosts, func(h *webconf.VirtualHost) bool { return ours(h.File) && hasPort(h, 443) })
+	like.http2 = like.http2 || hasSites && s.sitesNeedHTTP2Flag()
 	return like
 }

@@ -149,3 +149,15 @@ func TestReviewOfServerPort(t *testing.T) {
 	h.expect(header+block("proxy_set_header Host $host;"+proxy), "")
 	h.expect(block(parameter+"fastcgi_param SERVER_PORT 443;"+php), "")
 }
+
+// TestProxiedHasHTTP2LikePort443: the extra port offers HTTP/2 only if port 443 does.
+func TestProxiedHasHTTP2LikePort443(t *testing.T) {
+	h := newHandWritten(t, "nginx")
+	for text, want := range map[string]bool{"server { TLS INCLUDE }": false, "server { listen 443 ssl http2; INCLUDE }": true} {
+		h.write(text)
+		c, err := h.PlanProxied(t.Context(), h.front.HTTPS, h.front.Balancers)
+		if err != nil || strings.Contains(c.Text, "http2") != want {
+			t.Errorf("%s: %q, %v", text, c.Text, err)
+		}
+	}
+}
