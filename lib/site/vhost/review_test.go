@@ -161,3 +161,10 @@ func TestProxiedHasHTTP2LikePort443(t *testing.T) {
 		}
 	}
 }
+
+// TestReviewOfApacheProxies: a virtual host with its own proxies still trusts the balancer.
+func TestReviewOfApacheProxies(t *testing.T) {
+	h := newHandWritten(t, "apache2")
+	h.put(h.Forwarded(h.front.Balancers))
+	h.expect("<VirtualHost *:80>\nRemoteIPTrustedProxy 198.51.100.0/24\n</VirtualHost>\n", "")
+}

@@ -145,7 +145,9 @@ func newVirtualHost(d directive) *VirtualHost {
 func apacheHost(section directive, outer []directive) *VirtualHost {
 	h, in := newVirtualHost(section), scope{section.body, outer}
 	h.Header = in.last("remoteipheader")
-	h.Trusted = in.all("remoteipinternalproxy", "remoteiptrustedproxy", "remoteipinternalproxylist", "remoteiptrustedproxylist")
+	// Unlike in nginx, the proxies of a virtual host are added to those of the whole server.
+	names := []string{"remoteipinternalproxy", "remoteiptrustedproxy", "remoteipinternalproxylist", "remoteiptrustedproxylist"}
+	h.Trusted = append(scope{own: section.body}.all(names...), scope{outer: outer}.all(names...)...)
 	return h
 }
 
