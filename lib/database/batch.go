@@ -36,14 +36,15 @@ func (s *Server) DumpAll(ctx context.Context, databases []*site.Database) (outco
 	if err != nil {
 		return nil, err
 	}
-	if err := s.beginPositions(ctx); err != nil {
+	positions, err := s.beginPositions(ctx)
+	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, s.savePositions()) }()
+	defer func() { err = errors.Join(err, s.savePositions(positions)) }()
 	var batch, single []*site.Database
 	var size int64
 	flush := func() {
-		single = append(single, s.dumpBatch(ctx, batch, c)...)
+		single = append(single, s.dumpBatch(ctx, batch, c, positions)...)
 		batch, size = nil, 0
 	}
 	for _, of := range databases {
@@ -75,7 +76,7 @@ func (s *Server) DumpAll(ctx context.Context, databases []*site.Database) (outco
 	}
 	flush()
 	for _, of := range single {
-		views, err := s.Dump(ctx, of, c)
+		views, err := s.dumpRecording(ctx, of, c, positions)
 		if err != nil && !unreadable(err) {
 			if _, err := s.query(ctx, "DO 1"); err != nil { // do not wait for a dead server once for every site
 				return outcomes, err
@@ -103,7 +104,7 @@ func batchable(previous string) (size int64, ok bool) {
 }
 
 // dumpBatch dumps databases in one run, and returns those that have to be dumped one by one instead.
-func (s *Server) dumpBatch(ctx context.Context, databases []*site.Database, c *Content) (rest []*site.Database) {
+func (s *Server) dumpBatch(ctx context.Context, databases []*site.Database, c *Content, positions *recorder) (rest []*site.Database) {
 	if len(databases) < 2 {
 		return databases
 	}
@@ -111,7 +112,8 @@ func (s *Server) dumpBatch(ctx context.Context, databases []*site.Database, c *C
 	defer cancel()
 	names := Names(databases)
 	var out limitedBuffer
-	position, err := s.dumpWithPosition(ctx, &out, min(s.patience, batchPatience), "", append([]string{"--no-create-db", "--databases"}, names...)...)
+	args := append([]string{"--no-create-db", "--databases"}, names...)
+	position, err := s.dumpWithPosition(ctx, positions, &out, min(s.patience, batchPatience), "", args...)
 	if err != nil {
 		return databases
 	}
@@ -128,7 +130,7 @@ func (s *Server) dumpBatch(ctx context.Context, databases []*site.Database, c *C
 		if err != nil || u.commit() != nil {
 			rest = append(rest, of) // which reports the error
 		} else {
-			s.notePosition(of, position)
+			s.notePosition(positions, of, position)
 		}
 		u.close()
 	}

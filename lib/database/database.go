@@ -46,9 +46,7 @@ type Server struct {
 	private  bool          // a Sandbox: the option files of this machine do not apply
 	patience time.Duration // how long a dump may stall before a table counts as locked
 
-	logs      string              // the directory of the binary logs, while DumpAll records positions
-	positions map[string]Position // of the dumps that it has written
-	now       func() time.Time
+	now func() time.Time
 
 	pauses map[string]state.DatabasePause // by user, as they were when the server was opened
 }

@@ -75,6 +75,11 @@ func KeepDump(root string, of *site.Database) (name string, err error) {
 // Views that cannot be read are left out, and returned. Tables that cannot be read are taken from the previous dump,
 // and named in the error. After any other error, the previous dump stays.
 func (s *Server) Dump(ctx context.Context, of *site.Database, c *Content) (brokenViews []string, err error) {
+	return s.dumpRecording(ctx, of, c, nil)
+}
+
+// dumpRecording is Dump, and notes the position of the dump.
+func (s *Server) dumpRecording(ctx context.Context, of *site.Database, c *Content, positions *recorder) ([]string, error) {
 	if !c.Has(of.Name) {
 		return nil, nil
 	}
@@ -85,9 +90,9 @@ func (s *Server) Dump(ctx context.Context, of *site.Database, c *Content) (broke
 			return nil, err
 		}
 	}
-	left, err := s.dumpTo(ctx, s.dumpPath(of), of, c.collations[of.Name])
+	left, err := s.dumpTo(ctx, s.dumpPath(of), of, c.collations[of.Name], positions)
 	if err == nil && left.tables == nil && left.apart == nil {
-		s.notePosition(of, left.position)
+		s.notePosition(positions, of, left.position)
 	}
 	if err == nil && left.tables != nil {
 		err = fault.Hint(fault.Errorf("database %s has unreadable tables, so their dump is out of date: %s: %w", of.Name, human.JoinAtMost(left.tables, 5), left.cause),
@@ -102,14 +107,15 @@ type omissions struct {
 	cause         error // of the first table
 
 	apart    []string // tables that keep being emptied, altered or replaced, and so are dumped by themselves
-	position Position // of the dump, if Server.positions is not nil
+	position Position // of the dump, if positions are being recorded
 }
 
 // dumpTo dumps a site's database to a file, even if the site has used up its quota.
-func (s *Server) dumpTo(ctx context.Context, file string, of *site.Database, collation string) (left omissions, err error) {
+func (s *Server) dumpTo(ctx context.Context, file string, of *site.Database, collation string,
+	positions *recorder) (left omissions, err error) {
 	err = s.keepingReserve(ctx, file, func(ctx context.Context) error {
 		return s.homes.PastQuota(of.Site, func() (err error) {
-			left, err = s.dumpReadable(ctx, file, of.Name, collation)
+			left, err = s.dumpReadable(ctx, file, of.Name, collation, positions)
 			return err
 		})
 	})
@@ -127,10 +133,10 @@ func (s *Server) keepingReserve(ctx context.Context, file string, write func(con
 // dumpReadable dumps the database name to a file. mariadb-dump stops at the first object that it cannot read, and with
 // --force would write half a table, so after a failure the objects are tried one by one. Views come first: they
 // break whenever a customer drops a table, and cost little to try.
-func (s *Server) dumpReadable(ctx context.Context, file, name, collation string) (left omissions, err error) {
+func (s *Server) dumpReadable(ctx context.Context, file, name, collation string, positions *recorder) (left omissions, err error) {
 	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, s.String())
 	defer cancel()
-	if err = s.writeDespiteChanges(ctx, file, name, collation, &left); !unreadable(err) {
+	if err = s.writeDespiteChanges(ctx, file, name, collation, &left, positions); !unreadable(err) {
 		return left, err
 	}
 	list, err := s.objects(ctx, name)
@@ -141,14 +147,14 @@ func (s *Server) dumpReadable(ctx context.Context, file, name, collation string)
 		return left, err
 	}
 	if left.views != nil {
-		if err = s.writeDespiteChanges(ctx, file, name, collation, &left); !unreadable(err) {
+		if err = s.writeDespiteChanges(ctx, file, name, collation, &left, positions); !unreadable(err) {
 			return left, err
 		}
 	}
 	if left.tables, left.cause, err = s.findUnreadable(ctx, name, namesOf(list, tableKind)); err != nil {
 		return left, err
 	}
-	err = s.writeDespiteChanges(ctx, file, name, collation, &left)
+	err = s.writeDespiteChanges(ctx, file, name, collation, &left, positions)
 	return left, err
 }
 
@@ -169,11 +175,11 @@ var quotedName = input.Pattern(backquoted)
 // writeDespiteChanges is writeDump for a database whose application truncates or alters tables, which a transaction
 // cannot read afterwards. It starts over, and dumps a table by itself once that has happened twice. Locks would stop
 // the site for as long as the dump takes.
-func (s *Server) writeDespiteChanges(ctx context.Context, file, name, collation string, left *omissions) (err error) {
+func (s *Server) writeDespiteChanges(ctx context.Context, file, name, collation string, left *omissions, positions *recorder) (err error) {
 	const tries = 12
 	seen := map[string]bool{}
 	for range tries {
-		err = s.writeDump(ctx, file, name, collation, left)
+		err = s.writeDump(ctx, file, name, collation, left, positions)
 		table, changed := changedTable(err)
 		if !changed {
 			break
@@ -266,7 +272,7 @@ func preamble(collation string, left omissions) string {
 }
 
 // writeDump dumps the database name to a file, except for left.
-func (s *Server) writeDump(ctx context.Context, file, name, collation string, left *omissions) error {
+func (s *Server) writeDump(ctx context.Context, file, name, collation string, left *omissions, positions *recorder) error {
 	args := ignoreTables(name, slices.Concat(left.views, left.tables, left.apart))
 	out := openUpdate(file)
 	defer out.close()
@@ -284,7 +290,8 @@ func (s *Server) writeDump(ctx context.Context, file, name, collation string, le
 		}
 	}
 	var err error
-	if left.position, err = s.dumpWithPosition(ctx, s.unpaused(out, name), s.patience, name, append(args, name)...); err != nil {
+	left.position, err = s.dumpWithPosition(ctx, positions, s.unpaused(out, name), s.patience, name, append(args, name)...)
+	if err != nil {
 		return err
 	}
 	if left.tables != nil {

@@ -33,7 +33,7 @@ func TestDump(t *testing.T) {
 	withServer(t, map[string]func(fixture){
 		"a batch writes what single dumps do, and only if it has changed": func(f fixture) {
 			sites := []*site.Database{f.site("a", oneTable), f.site("b", everything+"; DROP VIEW a, b"), f.site("c", oneTable)}
-			if rest := f.dumpBatch(f.Context(), sites, f.content()); rest != nil {
+			if rest := f.dumpBatch(f.Context(), sites, f.content(), nil); rest != nil {
 				f.Fatalf("not dumped in a batch: %v", Names(rest))
 			}
 			long := time.Unix(1e9, 0)

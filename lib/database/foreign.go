@@ -52,7 +52,7 @@ func (s *Server) Load(ctx context.Context, of *site.Database, dump Foreign, now 
 	}
 	if c.hasTables[of.Name] { // also after an interrupted load, since the site may have written more
 		kept = Kept{s.keptPath(of, &now, c), c.Incomplete(of.Name)}
-		left, err := s.dumpTo(ctx, kept.File, of, c.collations[of.Name])
+		left, err := s.dumpTo(ctx, kept.File, of, c.collations[of.Name], nil)
 		if err == nil && left.tables != nil {
 			err = fault.Hint(fault.Errorf("table %s: %w", left.tables[0], left.cause), "repair or drop that table first")
 		}
@@ -162,6 +162,6 @@ func (d Foreign) Check(ctx context.Context) error {
 // DumpTo writes a consistent dump of a site's database to a file, and returns the tables and views that it had to
 // leave out because they are broken.
 func (s *Server) DumpTo(ctx context.Context, of *site.Database, file string, c *Content) (broken []string, err error) {
-	left, err := s.dumpTo(ctx, file, of, c.collations[of.Name])
+	left, err := s.dumpTo(ctx, file, of, c.collations[of.Name], nil)
 	return slices.Concat(left.tables, left.views), err
 }

@@ -42,36 +42,44 @@ func (p Position) Describes(size int64, modTime time.Time) bool {
 type logOrigin struct{ Created, ServerID uint32 }
 
 func originOf(path string) (o logOrigin) {
-	head := make([]byte, magicSize+headerSize)
+	const createdOffset, serverIDOffset = 4, 9
+	head := make([]byte, 23) // the magic number, and the header of the first event
 	if file, err := os.Open(path); err == nil {
 		defer file.Close()
 		if _, err := io.ReadFull(file, head); err == nil {
-			o = logOrigin{binary.LittleEndian.Uint32(head[magicSize:]), binary.LittleEndian.Uint32(head[magicSize+5:])}
+			o = logOrigin{binary.LittleEndian.Uint32(head[createdOffset:]), binary.LittleEndian.Uint32(head[serverIDOffset:])}
 		}
 	}
 	return o
 }
 
-// beginPositions has the following dumps record their positions, if the server keeps binary logs on this machine.
-func (s *Server) beginPositions(ctx context.Context) error {
+// A recorder collects the positions of the dumps of one run. A nil recorder records nothing.
+type recorder struct {
+	logs  string              // the directory of the binary logs
+	noted map[string]Position // by database
+}
+
+// beginPositions returns a recorder if the server keeps binary logs on this machine, and otherwise nil.
+func (s *Server) beginPositions(ctx context.Context) (*recorder, error) {
 	if s.login != "" || s.now == nil {
-		return nil
+		return nil, nil
 	}
 	rows, err := s.query(ctx, "SELECT @@log_bin_basename FROM DUAL WHERE @@log_bin AND @@version LIKE '%MariaDB%'", "SHOW MASTER STATUS")
 	if len(rows) < 2 {
-		return err
+		return nil, err
 	}
-	s.logs, s.positions = filepath.Dir(columns(rows[0])[0]), map[string]Position{}
+	positions := &recorder{logs: filepath.Dir(columns(rows[0])[0]), noted: map[string]Position{}}
 	const long = 16 << 20 // For each dump, the server reads the current log from its beginning.
 	if size, _ := strconv.Atoi(columns(rows[1])[1]); size > long {
 		_, err = s.query(ctx, "FLUSH LOCAL BINARY LOGS")
 	}
-	return err
+	return positions, err
 }
 
 // dumpWithPosition is runDumper, and returns the position of the dump if those are being recorded.
-func (s *Server) dumpWithPosition(ctx context.Context, to io.Writer, patience time.Duration, name string, args ...string) (Position, error) {
-	if s.positions == nil {
+func (s *Server) dumpWithPosition(ctx context.Context, positions *recorder, to io.Writer, patience time.Duration,
+	name string, args ...string) (Position, error) {
+	if positions == nil {
 		return Position{}, s.runDumper(ctx, to, patience, name, args...)
 	}
 	filter := &positionFilter{to: to}
@@ -79,7 +87,7 @@ func (s *Server) dumpWithPosition(ctx context.Context, to io.Writer, patience ti
 	if err == nil {
 		_, err = to.Write(filter.held)
 	}
-	filter.At, filter.Origin = s.now(), originOf(filepath.Join(s.logs, filter.Log))
+	filter.At, filter.Origin = s.now(), originOf(filepath.Join(positions.logs, filter.Log))
 	return filter.Position, err
 }
 
@@ -115,19 +123,19 @@ func (f *positionFilter) Write(data []byte) (int, error) {
 }
 
 // notePosition remembers the position of the dump that was just written for a database.
-func (s *Server) notePosition(of *site.Database, p Position) {
+func (s *Server) notePosition(positions *recorder, of *site.Database, p Position) {
 	if info, err := os.Stat(s.dumpPath(of)); err == nil && p.Log != "" {
 		p.Size, p.ModTime = info.Size(), info.ModTime()
-		s.positions[of.Name] = p
+		positions.noted[of.Name] = p
 	}
 }
 
 // savePositions adds the noted positions to PositionsFile.
-func (s *Server) savePositions() error {
-	noted, file := s.positions, filepath.Join("/", s.homes.Root, PositionsFile)
-	if s.positions = nil; len(noted) == 0 {
+func (s *Server) savePositions(positions *recorder) error {
+	if positions == nil || len(positions.noted) == 0 {
 		return nil
 	}
+	file := filepath.Join("/", s.homes.Root, PositionsFile)
 	if err := atomicfile.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
@@ -138,7 +146,7 @@ func (s *Server) savePositions() error {
 	defer lock.Close()
 	text, _ := os.ReadFile(file) // Without it, the other databases get theirs with their next dumps.
 	all := ParsePositions(text)
-	maps.Copy(all, noted)
+	maps.Copy(all, positions.noted)
 	return atomicfile.WriteJSON(file, all)
 }
 

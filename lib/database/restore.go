@@ -306,7 +306,7 @@ func (p *Restore) keep(ctx context.Context, old []object) (broken []string, err 
 		return nil, nil
 	}
 	p.KeptDump = s.keptPath(p.of, &p.now, p.content)
-	left, err := s.dumpTo(ctx, p.KeptDump, p.of, p.content.collations[live])
+	left, err := s.dumpTo(ctx, p.KeptDump, p.of, p.content.collations[live], nil)
 	if left.tables != nil {
 		p.Warnings = append(p.Warnings, p.KeptDump+" is missing tables that could not be read: "+human.JoinAtMost(left.tables, 10))
 	}
