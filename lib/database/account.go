@@ -36,21 +36,21 @@ func (s *Server) Password(of *site.Database) string {
 	return site.GeneratedPassword([20]byte(sum.Sum(nil)))
 }
 
-// accountName returns an account as SQL names it.
-func accountName(user, host string) string { return quoteText(user) + "@" + quoteText(host) }
+// AccountName returns an account as SQL names it.
+func AccountName(user, host string) string { return QuoteText(user) + "@" + QuoteText(host) }
 
-// grantPattern returns a database as GRANT takes it, where _ and % are wildcards.
-func (d dialect) grantPattern(name string) string {
+// GrantPattern returns a database as GRANT takes it, where _ and % are wildcards.
+func (d Dialect) GrantPattern(name string) string {
 	if d.literalGrants {
-		return quoteName(name) + ".*"
+		return QuoteName(name) + ".*"
 	}
-	return quoteName(strings.NewReplacer(`\`, `\\`, "_", `\_`, "%", `\%`).Replace(name)) + ".*"
+	return QuoteName(strings.NewReplacer(`\`, `\\`, "_", `\_`, "%", `\%`).Replace(name)) + ".*"
 }
 
-// grant returns the statements that give a user privileges on a database, from every host of the cluster.
-func (s *Server) grant(privileges, name, user string) (statements []string) {
-	return lists.Map(s.from, func(from string) string {
-		return "GRANT " + privileges + " ON " + s.grantPattern(name) + " TO " + accountName(user, from)
+// Grant returns the statements that give a user privileges on a database, from every host of the cluster.
+func (s *Server) Grant(privileges, name, user string) (statements []string) {
+	return lists.Map(s.From, func(from string) string {
+		return "GRANT " + privileges + " ON " + s.GrantPattern(name) + " TO " + AccountName(user, from)
 	})
 }
 
@@ -58,8 +58,8 @@ func (s *Server) grant(privileges, name, user string) (statements []string) {
 // home. The database must not exist: call CheckFree first, unless it was lost. It leaves login files
 // that the user has written alone, and returns their paths.
 func (s *Server) Create(ctx context.Context, of *site.Database) (stay []string, err error) {
-	statements := append([]string{"CREATE DATABASE " + quoteName(of.Name) + " CHARACTER SET utf8mb4"}, s.letIn(of)...)
-	if _, err := s.query(ctx, statements...); err != nil {
+	statements := append([]string{"CREATE DATABASE " + QuoteName(of.Name) + " CHARACTER SET utf8mb4"}, s.letIn(of)...)
+	if _, err := s.Query(ctx, statements...); err != nil {
 		return nil, err
 	}
 	return s.PutLogin(of)
@@ -68,14 +68,14 @@ func (s *Server) Create(ctx context.Context, of *site.Database) (stay []string, 
 // LetIn creates the accounts of a site's user, one for each network or address of the cluster, or resets their
 // password and privileges. Accounts for other hosts stay until Drop: triggers can run as them.
 func (s *Server) LetIn(ctx context.Context, of *site.Database) error {
-	_, err := s.query(ctx, s.letIn(of)...)
+	_, err := s.Query(ctx, s.letIn(of)...)
 	return err
 }
 
 // SetHash gives the accounts of a site's user the password with a hash that Hashes has returned.
 func (s *Server) SetHash(ctx context.Context, of *site.Database, hash string) error {
-	statements := lists.Map(s.from, func(from string) string { return "ALTER USER " + accountName(of.Name, from) + withHash(hash) })
-	_, err := s.query(ctx, statements...)
+	statements := lists.Map(s.From, func(from string) string { return "ALTER USER " + AccountName(of.Name, from) + withHash(hash) })
+	_, err := s.Query(ctx, statements...)
 	return err
 }
 
@@ -85,11 +85,11 @@ func (s *Server) letIn(of *site.Database) (statements []string) {
 	if u := of.Site.DatabaseUser(of.Name); u != nil { // the customer has chosen it
 		password = withHash(s.hashOf(*u))
 	}
-	for _, from := range s.from {
+	for _, from := range s.From {
 		login := password + connectionLimit(&of.Site.Account)
-		statements = append(statements, s.createUser(of.Name, from, login), "ALTER USER "+accountName(of.Name, from)+login)
+		statements = append(statements, s.createUser(of.Name, from, login), "ALTER USER "+AccountName(of.Name, from)+login)
 	}
-	return append(statements, s.grant("ALL", of.Name, of.Name)...)
+	return append(statements, s.Grant("ALL", of.Name, of.Name)...)
 }
 
 // connectionLimit returns the clause with a site's limit, or "" so that one which was set by hand stays.
@@ -105,29 +105,29 @@ func (s *Server) LimitConnections(ctx context.Context, of *site.Database, c *Con
 	users := append([]string{of.Name}, lists.Map(of.Site.DatabaseUsers, func(u site.DatabaseUser) string { return u.Name })...)
 	statements := []string{"DO 1"}
 	for _, user := range users {
-		for _, host := range c.accounts[user] {
-			statements = append(statements, fmt.Sprintf("ALTER USER %s WITH MAX_USER_CONNECTIONS %d", accountName(user, host), of.Site.InForce.Connections))
+		for _, host := range c.Accounts[user] {
+			statements = append(statements, fmt.Sprintf("ALTER USER %s WITH MAX_USER_CONNECTIONS %d", AccountName(user, host), of.Site.InForce.Connections))
 		}
 	}
-	_, err := s.query(ctx, statements...)
+	_, err := s.Query(ctx, statements...)
 	return err
 }
 
-// letInIfMissing creates those accounts of a site's user that the server lacks, such as the one for a node in a new
+// LetInIfMissing creates those accounts of a site's user that the server lacks, such as the one for a node in a new
 // network. They get the password that the user has now, which the customer may have changed.
-func (s *Server) letInIfMissing(ctx context.Context, of *site.Database, c *Content) error {
+func (s *Server) LetInIfMissing(ctx context.Context, of *site.Database, c *Content) error {
 	if statements := s.missingUsers(of, c); statements != nil {
-		if _, err := s.query(ctx, statements...); err != nil {
+		if _, err := s.Query(ctx, statements...); err != nil {
 			return err
 		}
 	}
-	hosts := c.accounts[of.Name]
-	missing := slices.DeleteFunc(slices.Clone(s.from), func(from string) bool { return slices.Contains(hosts, from) })
+	hosts := c.Accounts[of.Name]
+	missing := slices.DeleteFunc(slices.Clone(s.From), func(from string) bool { return slices.Contains(hosts, from) })
 	if len(missing) == 0 {
 		return nil
 	}
 	identified := " IDENTIFIED BY '" + s.Password(of) + "'"
-	if s.mysql {
+	if s.Mysql {
 		hashes, err := s.Hashes(ctx, []string{of.Name})
 		if err != nil {
 			return err
@@ -135,8 +135,8 @@ func (s *Server) letInIfMissing(ctx context.Context, of *site.Database, c *Conte
 		if hash := hashes[of.Name]; hash != "" {
 			identified = withHash(hash)
 		}
-	} else if i := slices.IndexFunc(s.from, func(from string) bool { return slices.Contains(hosts, from) }); i >= 0 {
-		rows, err := s.query(ctx, "SHOW CREATE USER "+accountName(of.Name, s.from[i]))
+	} else if i := slices.IndexFunc(s.From, func(from string) bool { return slices.Contains(hosts, from) }); i >= 0 {
+		rows, err := s.Query(ctx, "SHOW CREATE USER "+AccountName(of.Name, s.From[i]))
 		if err != nil {
 			return err
 		}
@@ -148,7 +148,7 @@ func (s *Server) letInIfMissing(ctx context.Context, of *site.Database, c *Conte
 	for _, from := range missing {
 		statements = append(statements, s.createUser(of.Name, from, identified+connectionLimit(&of.Site.Account)))
 	}
-	_, err := s.query(ctx, append(statements, s.grant("ALL", of.Name, of.Name)...)...)
+	_, err := s.Query(ctx, append(statements, s.Grant("ALL", of.Name, of.Name)...)...)
 	return err
 }
 
@@ -156,33 +156,33 @@ func (s *Server) letInIfMissing(ctx context.Context, of *site.Database, c *Conte
 // its host, and closes the user's connections.
 func (s *Server) LockOut(ctx context.Context, of *site.Database, c *Content) error {
 	var statements []string
-	for _, host := range c.accounts[of.Name] {
-		statements = append(statements, "ALTER USER "+accountName(of.Name, host)+" IDENTIFIED BY '"+s.Password(of)+"'")
+	for _, host := range c.Accounts[of.Name] {
+		statements = append(statements, "ALTER USER "+AccountName(of.Name, host)+" IDENTIFIED BY '"+s.Password(of)+"'")
 	}
-	return s.killConnections(ctx, append(statements, "SELECT id FROM information_schema.processlist WHERE user = "+quoteText(of.Name))...)
+	return s.killConnections(ctx, append(statements, "SELECT id FROM information_schema.processlist WHERE user = "+QuoteText(of.Name))...)
 }
 
 // Drop removes the database of a site, its user, and everything that restores have created beside it. Repeating it
 // is safe.
 func (s *Server) Drop(ctx context.Context, of *site.Database, c *Content) error {
 	statements := s.revokeUsers(of, c)
-	for name := range c.collations {
-		base := strings.TrimPrefix(strings.TrimPrefix(name, busyPrefix), stagingPrefix)
-		if base == of.Name || base == stem(of.Name) || name == busyName(of.Name) || c.originalOf(base) == stem(of.Name) {
-			statements = append(statements, dropDatabase(name))
+	for name := range c.Collations {
+		base := strings.TrimPrefix(strings.TrimPrefix(name, BusyPrefix), StagingPrefix)
+		if base == of.Name || base == Stem(of.Name) || name == BusyName(of.Name) || c.OriginalOf(base) == Stem(of.Name) {
+			statements = append(statements, DropDatabase(name))
 		}
 	}
-	loaders := loaderPrefix(of.Name)
-	for user, hosts := range c.accounts {
+	loaders := LoaderPrefix(of.Name)
+	for user, hosts := range c.Accounts {
 		if (user != of.Name || of.Site.DatabaseUser(user) != nil) && !strings.HasPrefix(user, loaders) {
 			continue
 		}
 		for _, host := range hosts {
-			statements = append(statements, "DROP USER IF EXISTS "+accountName(user, host))
+			statements = append(statements, "DROP USER IF EXISTS "+AccountName(user, host))
 		}
 	}
 	if statements == nil {
 		return nil
 	}
-	return s.exec(ctx, statements...)
+	return s.Exec(ctx, statements...)
 }

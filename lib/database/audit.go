@@ -41,7 +41,7 @@ func Audit(ctx context.Context, here *local.Server, passwords bool) (found Findi
 	if err != nil {
 		return found, err
 	}
-	rows, err := s.query(ctx, "SELECT 'database', schema_name, '' FROM information_schema.schemata",
+	rows, err := s.Query(ctx, "SELECT 'database', schema_name, '' FROM information_schema.schemata",
 		"SELECT 'account', User, "+passwordHash+" FROM mysql.user",
 		"SELECT 'grant', User, '' FROM mysql.db UNION SELECT 'grant', User, '' FROM mysql.user WHERE Select_priv = 'Y'",
 		"SHOW GLOBAL STATUS WHERE Variable_name RLIKE '^Innodb_(page_size|buffer_pool_(reads|read_requests|pages_total))$'")
@@ -50,7 +50,7 @@ func Audit(ctx context.Context, here *local.Server, passwords bool) (found Findi
 	}
 	has, counters := map[[2]string][]string{}, map[string]int64{}
 	for _, row := range rows {
-		if f := columns(row); len(f) == 2 {
+		if f := Columns(row); len(f) == 2 {
 			counters[f[0]], _ = strconv.ParseInt(f[1], 10, 64)
 		} else {
 			has[[2]string{f[0], f[1]}] = append(has[[2]string{f[0], f[1]}], f[2])
@@ -110,8 +110,8 @@ var savedLogin = input.Pattern(`(?s)made by iwx-site\(8\).*\ndefine\('DB_PASSWOR
 
 // savedPassword returns the password in a site's login file, or "" if iwx has not written that.
 func (s *Server) savedPassword(of *site.Database) (password string, missing bool) {
-	path := filepath.Join("/", s.homes.Root, LoginFile(of))
-	file, err := s.homes.OpenFile(of.Site, path)
+	path := filepath.Join("/", s.Homes.Root, LoginFile(of))
+	file, err := s.Homes.OpenFile(of.Site, path)
 	if err != nil {
 		_, noHome := os.Lstat(filepath.Dir(path))
 		_, err = os.Lstat(path)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"iwx/lib/local"
+	"iwx/lib/sys/input"
 )
 
 // The variables of MariaDB that sites would notice after a takeover. Those that only tune it may differ between servers.
@@ -33,14 +34,14 @@ type Behaviour map[string]string
 // ReadBehaviour returns that of this server's MariaDB.
 func ReadBehaviour(ctx context.Context, here *local.Server) (Behaviour, error) {
 	names := strings.Fields("version max_connections " + sameVariables + " " + seriesVariables + " " + limitVariables)
-	rows, err := atSocket(here).query(ctx, "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('"+strings.Join(names, "', '")+"')",
+	rows, err := AtSocket(here).Query(ctx, "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('"+strings.Join(names, "', '")+"')",
 		"SHOW GLOBAL STATUS LIKE 'Max_used_connections'",
 		"SELECT 'offset', TIMEDIFF(NOW(), UTC_TIMESTAMP())",
 		`SELECT CONCAT('plugin ', plugin_name), 'loaded' FROM information_schema.plugins
 			WHERE plugin_status = 'ACTIVE' AND plugin_library IS NOT NULL AND plugin_type IN ('STORAGE ENGINE', 'AUTHENTICATION')`)
 	b := Behaviour{}
 	for _, row := range rows {
-		f := columns(row)
+		f := Columns(row)
 		b[f[0]] = f[1]
 	}
 	return b, err
@@ -49,7 +50,7 @@ func ReadBehaviour(ctx context.Context, here *local.Server) (Behaviour, error) {
 // Differences returns a phrase for each way in which the standby, b, would treat the sites differently from the manager.
 func (b Behaviour) Differences(manager Behaviour) (list []string) {
 	exact, limits := strings.Fields(sameVariables), strings.Fields(limitVariables)
-	series := func(of Behaviour) string { return withoutPatch(of["version"]) }
+	series := func(of Behaviour) string { return WithoutPatch(of["version"]) }
 	if series(b) == series(manager) {
 		exact = append(exact, strings.Fields(seriesVariables)...)
 	}
@@ -69,3 +70,8 @@ func (b Behaviour) Differences(manager Behaviour) (list []string) {
 	}
 	return list
 }
+
+var patchVersion = input.Pattern(`^(\d+\.\d+)\.\S*`)
+
+// WithoutPatch shortens the version at the start of text to its release series, such as 10.11.
+func WithoutPatch(text string) string { return patchVersion().ReplaceAllString(text, "$1") }

@@ -1,13 +1,13 @@
-// Package database creates, dumps and restores the sites' databases on the cluster's MariaDB or MySQL server. If
-// that server is the manager's MariaDB, it also keeps a Replica on the standby. All work is done by MariaDB's own
-// programs: mariadb(1), mariadb-dump(1), mariadb-backup(1), mariadb-binlog(1) and mariadb-install-db(1).
+// Package database connects to the cluster's MariaDB or MySQL server, and manages the sites' databases and accounts on
+// it. It sends SQL through mariadb(1), and starts a throwaway server, a Sandbox, with mariadb-install-db(1).
 //
 // A site can have a database of its own, and its user can have more: see site.Site.EachDatabase. Each has an account
 // with the same name and all privileges on it. These names contain only letters, digits, - and _, so statements can
-// simply quote them. All other names
-// (tables, views, triggers) are chosen by customers and go through quoteName.
+// simply quote them. All other names (tables, views, triggers) are chosen by customers and go through QuoteName.
+// A customer's SQL never runs as the administrator: see Session.
 //
-// A dump is a customer's SQL, and never runs as the administrator: see session.
+// Three packages build on this one: sqldump writes and loads dumps, recovery brings a database to a point in time, and
+// replication keeps a replica on the standby.
 package database
 
 import (
@@ -32,28 +32,28 @@ import (
 type Server struct {
 	Name   string // as the sites connect to it
 	Port   string
-	login  string   // option file of the administrator, "" for root at the socket
-	socket string   // "" for the client's default
-	own    bool     // see atSocket; Name is that of this server
+	Login  string   // option file of the administrator, "" for root at the socket
+	Socket string   // "" for the client's default
+	Own    bool     // see AtSocket; Name is that of this server
 	alone  bool     // Name is the only address of a single server, and changes when the cluster grows
-	from   []string // hosts from which the sites connect, as accounts have them
+	From   []string // hosts from which the sites connect, as accounts have them
 	key    []byte   // makes the passwords
-	homes  account.Homes
-	dialect
+	Homes  account.Homes
+	Dialect
 
-	tls      []string      // the TLS options in login
-	locks    string        // directory of the lock files of restores
+	TLS      []string      // the TLS options in login
+	Locks    string        // directory of the lock files of restores
 	private  bool          // a Sandbox: the option files of this machine do not apply
-	patience time.Duration // how long a dump may stall before a table counts as locked
+	Patience time.Duration // how long a dump may stall before a table counts as locked
 
-	now func() time.Time
+	Now func() time.Time
 
 	pauses map[string]state.DatabasePause // by user, as they were when the server was opened
 }
 
 // String returns what to call the server in a message.
 func (s *Server) String() string {
-	if s.own {
+	if s.Own {
 		return "MariaDB on " + s.Name
 	}
 	return "database server " + s.Name
@@ -66,7 +66,7 @@ func Open(ctx context.Context, here *local.Server) (*Server, error) {
 		return nil, fault.Hint(fault.New(fault.Failed, "no database server is configured: database.server is not set in %s", here.Paths.Config),
 			"to run MariaDB on this server: iwx-cluster-setup enable database; for another server, see iwx-database(7)")
 	}
-	s := &Server{homes: account.Homes{Root: here.Root}, locks: here.Run, patience: stallLimit, now: here.Now}
+	s := &Server{Homes: account.Homes{Root: here.Root}, Locks: here.Run, Patience: StallLimit, Now: here.Now}
 	s.Name, s.Port = settings.Endpoint()
 	s.alone = here.Identity.Address == here.Identity.Manager.Addr() && s.Name == here.Identity.Address.String()
 	var err error
@@ -76,7 +76,7 @@ func Open(ctx context.Context, here *local.Server) (*Server, error) {
 	if s.pauses, err = here.Store.DatabasePauses(ctx); err != nil {
 		return nil, err
 	}
-	source, remote, err := s.route(ctx)
+	source, remote, err := s.Route(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -90,17 +90,17 @@ func Open(ctx context.Context, here *local.Server) (*Server, error) {
 	_, isOwn := host.Facts{Addresses: own}.Find(remote)
 	switch {
 	case settings.Login != "":
-		s.login = filepath.Join("/", here.Root, settings.Login)
-		text, err := os.ReadFile(s.login)
+		s.Login = filepath.Join("/", here.Root, settings.Login)
+		text, err := os.ReadFile(s.Login)
 		if err != nil {
 			return nil, fault.New(fault.Usage, "database.login: %w", err)
 		}
-		s.tls = tlsOptions(string(text))
+		s.TLS = tlsOptions(string(text))
 	case !isOwn && !remote.IsLoopback():
 		return nil, fault.Hint(fault.New(fault.Usage, "%s is a remote server, but database.login is not set in %s", s, here.Paths.Config),
 			"put the administrator's user= and password= in the [client] section of a file, and point database.login at that file")
 	case here.Sandboxed():
-		s.socket = filepath.Join(here.Root, "run/mysqld/mysqld.sock")
+		s.Socket = filepath.Join(here.Root, "run/mysqld/mysqld.sock")
 	}
 	return s, s.findClients(ctx, here, source, own)
 }
@@ -109,15 +109,15 @@ func Open(ctx context.Context, here *local.Server) (*Server, error) {
 func Ping(ctx context.Context, here *local.Server) error {
 	s, err := Open(ctx, here)
 	if err == nil {
-		_, err = s.query(ctx, "SELECT 1")
+		_, err = s.Query(ctx, "SELECT 1")
 	}
 	return err
 }
 
-// route returns the local and the remote address of a connection to the database server. It connects a UDP
+// Route returns the local and the remote address of a connection to the database server. It connects a UDP
 // socket, which sends nothing.
-func (s *Server) route(ctx context.Context) (source, remote netip.Addr, err error) {
-	conn, err := (&net.Dialer{Timeout: askLimit}).DialContext(ctx, "udp", net.JoinHostPort(s.Name, s.Port))
+func (s *Server) Route(ctx context.Context) (source, remote netip.Addr, err error) {
+	conn, err := (&net.Dialer{Timeout: AskLimit}).DialContext(ctx, "udp", net.JoinHostPort(s.Name, s.Port))
 	if err != nil {
 		return source, remote, fault.Hint(fault.New(fault.Busy, "%s: %w", s, err), "check database.server in iwx.toml(5)")
 	}
@@ -146,9 +146,9 @@ func (s *Server) findClients(ctx context.Context, here *local.Server, source net
 				from = a.Prefix.Masked().Addr().String() + "/" + net.IP(net.CIDRMask(a.Prefix.Bits(), 32)).String()
 			}
 		}
-		s.from = append(s.from, from)
+		s.From = append(s.From, from)
 	}
-	s.from = lists.Unique(s.from)
+	s.From = lists.Unique(s.From)
 	return nil
 }
 

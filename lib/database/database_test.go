@@ -11,7 +11,7 @@ import (
 
 // TestExplain: an error names what is wrong, and the next command.
 func TestExplain(t *testing.T) {
-	s := &Server{Name: "192.0.2.3", Port: "3306", login: "/etc/iwx/mariadb.cnf"}
+	s := &Server{Name: "192.0.2.3", Port: "3306", Login: "/etc/iwx/mariadb.cnf"}
 	for _, tt := range []struct {
 		messages, want, hint string
 		code                 fault.Code
@@ -25,7 +25,7 @@ func TestExplain(t *testing.T) {
 		{"ERROR 2006 (HY000) at line 9: Server has gone away", "database server 192.0.2.3 closed the connection: ", "if a row is too large, raise the limit on the database server: SET GLOBAL max_allowed_packet", fault.Failed},
 		{"", "database server 192.0.2.3: exit status 1", "to investigate: HOME=/nonexistent mariadb --defaults-extra-file=/etc/iwx/mariadb.cnf --host=192.0.2.3 --port=3306", fault.Failed},
 	} {
-		err := s.explain(errors.New("exit status 1"), tt.messages)
+		err := s.Explain(errors.New("exit status 1"), tt.messages)
 		if !strings.HasPrefix(err.Error(), tt.want) || !strings.HasPrefix(fault.HintOf(err), tt.hint) || fault.CodeOf(err) != tt.code {
 			t.Errorf("%v (%d), hint %q; want %q (%d), %q", err, fault.CodeOf(err), fault.HintOf(err), tt.want, tt.code, tt.hint)
 		}
@@ -37,18 +37,6 @@ func TestTLSOptions(t *testing.T) {
 	got := tlsOptions("[client]\r\nuser = ssl\r\n ssl_ca = \"/etc/my ca.pem\" # ours\r\nssl-key=/root/key\nssl-verify-server-cert\n# ssl\n")
 	if want := []string{"--ssl_ca=/etc/my ca.pem", "--ssl-verify-server-cert"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
-	}
-}
-
-// TestWithDefaults: MySQL accepts only DEFAULT as the value of a generated column.
-func TestWithDefaults(t *testing.T) {
-	g := findGenerated([]byte("CREATE TABLE `t(` (\n  `a` text COMMENT ' GENERATED ALWAYS AS (',\n  `g` enum('x','y') GENERATED ALWAYS AS (`a`) STORED,\n" +
-		"  `b` int,\n  `h` int GENERATED ALWAYS AS ((`b` + 1)) VIRTUAL,\n  KEY `b` (`b`)\n)"))
-	for _, head := range []string{"INSERT INTO `t(` VALUES\n", "INSERT INTO `t(` (`a`, `g`, `b`, `h`) VALUES "} {
-		got := string(g.withDefaults([]byte(head + `('),(\'\\','x,',1,2),` + "\n(NULL,'y',-3,-2)")))
-		if want := head + `('),(\'\\',DEFAULT,1,DEFAULT),` + "\n(NULL,DEFAULT,-3,DEFAULT)"; got != want {
-			t.Errorf("%s\nwant %s", got, want)
-		}
 	}
 }
 

@@ -13,58 +13,58 @@ import (
 	"iwx/lib/sys/host"
 )
 
-// atSocket returns the MariaDB of this server. Root reaches it at its socket, and never at the quorum IP, which may
+// AtSocket returns the MariaDB of this server. Root reaches it at its socket, and never at the quorum IP, which may
 // have moved to another server.
-func atSocket(here *local.Server) *Server {
-	s := &Server{Name: here.Identity.Name, own: true, from: []string{"localhost"}, patience: stallLimit}
+func AtSocket(here *local.Server) *Server {
+	s := &Server{Name: here.Identity.Name, Own: true, From: []string{"localhost"}, Patience: StallLimit}
 	if here.Sandboxed() {
-		s.socket = filepath.Join(here.Root, "run/mysqld/mysqld.sock")
+		s.Socket = filepath.Join(here.Root, "run/mysqld/mysqld.sock")
 	}
 	return s
 }
 
-// errAbsent is in the error of a server on which no MariaDB runs.
-var errAbsent = errors.New("MariaDB is not running")
+// ErrAbsent is in the error of a server on which no MariaDB runs.
+var ErrAbsent = errors.New("MariaDB is not running")
 
-// notRunningError returns the error for a server on which no MariaDB runs.
-func (s *Server) notRunningError() error {
-	return fault.Hint(fault.New(fault.Busy, "%w on %s", errAbsent, s.Name),
+// NotRunningError returns the error for a server on which no MariaDB runs.
+func (s *Server) NotRunningError() error {
+	return fault.Hint(fault.New(fault.Busy, "%w on %s", ErrAbsent, s.Name),
 		"start it on that server: systemctl start mariadb; or install it (%s) with the settings in iwx-database(7)", host.FamilyOf("").Install(host.MariaDBServer))
 }
 
-// unlogged keeps the statements of a session out of the binary log, and so from replicas.
-const unlogged = "SET NAMES utf8mb4, sql_log_bin = 0"
+// Unlogged keeps the statements of a session out of the binary log, and so from replicas.
+const Unlogged = "SET NAMES utf8mb4, sql_log_bin = 0"
 
-// execLocally runs statements without writing them to the binary log, so no replica repeats them.
-func (s *Server) execLocally(ctx context.Context, statements ...string) error {
-	_, err := s.query(ctx, append([]string{unlogged, shortLockWait}, statements...)...)
+// ExecLocally runs statements without writing them to the binary log, so no replica repeats them.
+func (s *Server) ExecLocally(ctx context.Context, statements ...string) error {
+	_, err := s.Query(ctx, append([]string{Unlogged, shortLockWait}, statements...)...)
 	return err
 }
 
-// variables are the global variables of a MariaDB that matter for replication, by name.
-type variables map[string]string
+// Variables are the global variables of a MariaDB that matter for replication, by name.
+type Variables map[string]string
 
-// settings returns the global variables that matter for replication. It fails if the server is not MariaDB.
-func (s *Server) settings(ctx context.Context) (variables, error) {
-	rows, err := s.query(ctx, `SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'port', 'bind_address', 'have_ssl',
+// Settings returns the global variables that matter for replication. It fails if the server is not MariaDB.
+func (s *Server) Settings(ctx context.Context) (Variables, error) {
+	rows, err := s.Query(ctx, `SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'port', 'bind_address', 'have_ssl',
 		'read_only', 'log_bin', 'binlog_format', 'log_bin_trust_function_creators', 'slave_ddl_exec_mode', 'gtid_binlog_pos',
 		'rpl_semi_sync_master_enabled', 'gtid_slave_pos', 'gtid_current_pos', 'log_slave_updates', 'event_scheduler', 'datadir', 'socket', 'pid_file',
 		'log_bin_basename', 'relay_log_basename', 'innodb_page_size', 'innodb_data_file_path', 'innodb_data_home_dir',
 		'innodb_log_group_home_dir', 'innodb_undo_directory', 'innodb_encrypt_tables', 'gtid_binlog_state')`)
-	vars := variables{}
+	vars := Variables{}
 	for _, row := range rows {
 		name, value, _ := strings.Cut(row, "\t")
 		vars[name] = value
 	}
-	if err == nil && isMySQL(vars["version"]) {
+	if err == nil && IsMySQL(vars["version"]) {
 		err = fault.Hint(fault.New(fault.Failed, "the database server on %s is not MariaDB, but %s", s.Name, vars["version"]), "the standby only has the hourly dumps; see iwx-database(7)")
 	}
 	return vars, err
 }
 
-// missingOptions returns the lines that a server with these variables lacks in its option files to be the
+// MissingOptions returns the lines that a server with these variables lacks in its option files to be the
 // primary at port.
-func (vars variables) missingOptions(port string) (lines []string) {
+func (vars Variables) MissingOptions(port string) (lines []string) {
 	if vars["port"] != port {
 		lines = append(lines, "port = "+port)
 	}
@@ -80,15 +80,15 @@ func (vars variables) missingOptions(port string) (lines []string) {
 	return lines
 }
 
-// listens reports whether the server's bind_address covers an address.
-func (vars variables) listens(address string) bool {
+// Listens reports whether the server's bind_address covers an address.
+func (vars Variables) Listens(address string) bool {
 	return slices.ContainsFunc(strings.Split(vars["bind_address"], ","), func(bound string) bool {
 		return slices.Contains([]string{"", "*", "0.0.0.0", "::", address}, bound)
 	})
 }
 
-// optionsError returns the error for lines that the server's option files lack, nil for none.
-func (s *Server) optionsError(lines []string) error {
+// OptionsError returns the error for lines that the server's option files lack, nil for none.
+func (s *Server) OptionsError(lines []string) error {
 	if len(lines) == 0 {
 		return nil
 	}
@@ -96,14 +96,14 @@ func (s *Server) optionsError(lines []string) error {
 		"run iwx-cluster-setup enable database on the manager; or change them on that server as described in iwx-database(7), then: systemctl restart mariadb")
 }
 
-// replicaStatus returns the columns of SHOW SLAVE STATUS by name; none if the server is no replica.
-func (s *Server) replicaStatus(ctx context.Context) (map[string]string, error) {
-	ctx, cancel := fault.WithTimeout(ctx, askLimit, s.String())
+// ReplicaStatus returns the columns of SHOW SLAVE STATUS by name; none if the server is no replica.
+func (s *Server) ReplicaStatus(ctx context.Context) (map[string]string, error) {
+	ctx, cancel := fault.WithTimeout(ctx, AskLimit, s.String())
 	defer cancel()
-	cmd := s.asAdmin(ctx, shell, "--connect-timeout=10", "--batch", "--default-character-set=binary", "--column-names", "--execute=SHOW SLAVE STATUS")
+	cmd := s.AsAdmin(ctx, ClientProgram, "--connect-timeout=10", "--batch", "--default-character-set=binary", "--column-names", "--execute=SHOW SLAVE STATUS")
 	var out bytes.Buffer
 	cmd.Stdout = &out
-	if err := s.runClient(ctx, cmd, nil); err != nil {
+	if err := s.RunClient(ctx, cmd, nil); err != nil {
 		return nil, err
 	}
 	head, row, _ := strings.Cut(strings.TrimSuffix(out.String(), "\n"), "\n")
@@ -115,24 +115,24 @@ func (s *Server) replicaStatus(ctx context.Context) (map[string]string, error) {
 	return status, nil
 }
 
-// schema is a database of any owner.
-type schema struct {
+// Schema is a database of any owner.
+type Schema struct {
 	Name      string `json:"name"`
 	Collation string `json:"collation"`
 
-	used  bool // it has tables, routines or events
-	views []string
+	Used  bool     `json:"-"` // it has tables, routines or events
+	Views []string `json:"-"`
 }
 
-// isSystem reports whether a database is the server's own, or a directory such as lost+found.
-func isSystem(name string) bool {
+// IsSystem reports whether a database is the server's own, or a directory such as lost+found.
+func IsSystem(name string) bool {
 	return slices.Contains([]string{"mysql", "sys", "information_schema", "performance_schema"}, name) || strings.HasPrefix(name, "#mysql50#")
 }
 
-// schemas lists the databases of the server, each with what it contains. The names of the system databases
-// (see isSystem) are returned separately.
-func (s *Server) schemas(ctx context.Context) (list []schema, system []string, err error) {
-	rows, err := s.queryWithin(ctx, execLimit,
+// Schemas lists the databases of the server, each with what it contains. The names of the system databases
+// (see IsSystem) are returned separately.
+func (s *Server) Schemas(ctx context.Context) (list []Schema, system []string, err error) {
+	rows, err := s.QueryWithin(ctx, ExecLimit,
 		"SELECT schema_name, 'database', default_collation_name FROM information_schema.schemata ORDER BY 1",
 		"SELECT table_schema, table_type, table_name FROM information_schema.tables",
 		"SELECT DISTINCT routine_schema, 'routine', '' FROM information_schema.routines",
@@ -141,32 +141,35 @@ func (s *Server) schemas(ctx context.Context) (list []schema, system []string, e
 	// The rows of kind "database" come first; each later row shows that its database is used.
 	index := map[string]int{}
 	for _, row := range rows {
-		f := columns(row)
+		f := Columns(row)
 		switch i, known := index[f[0]]; {
 		case known:
-			if list[i].used = true; f[1] == viewKind {
-				list[i].views = append(list[i].views, f[2])
+			if list[i].Used = true; f[1] == ViewKind {
+				list[i].Views = append(list[i].Views, f[2])
 			}
 		case f[1] != "database":
-		case isSystem(f[0]):
+		case IsSystem(f[0]):
 			system = append(system, f[0])
 		default:
 			index[f[0]] = len(list)
-			list = append(list, schema{Name: f[0], Collation: f[2]})
+			list = append(list, Schema{Name: f[0], Collation: f[2]})
 		}
 	}
 	return list, system, err
 }
 
-// allowPurge lets MariaDB 11.4 and later expire binary logs while no replica is connected. By default they never do,
+// AllowPurge lets MariaDB 11.4 and later expire binary logs while no replica is connected. By default they never do,
 // and the disk of a manager without a standby fills up. A value that the administrator has chosen stays.
-func (s *Server) allowPurge(ctx context.Context) error {
-	rows, err := s.query(ctx, "SHOW GLOBAL VARIABLES WHERE Variable_name = 'slave_connections_needed_for_purge' AND Value <> '0'")
+func (s *Server) AllowPurge(ctx context.Context) error {
+	rows, err := s.Query(ctx, "SHOW GLOBAL VARIABLES WHERE Variable_name = 'slave_connections_needed_for_purge' AND Value <> '0'")
 	if rows != nil {
-		rows, err = s.query(ctx, "SELECT 1 FROM information_schema.system_variables WHERE variable_name = 'SLAVE_CONNECTIONS_NEEDED_FOR_PURGE' AND global_value_origin IN ('COMPILE-TIME', 'AUTO')")
+		rows, err = s.Query(ctx, "SELECT 1 FROM information_schema.system_variables WHERE variable_name = 'SLAVE_CONNECTIONS_NEEDED_FOR_PURGE' AND global_value_origin IN ('COMPILE-TIME', 'AUTO')")
 	}
 	if rows != nil {
-		_, err = s.query(ctx, "SET GLOBAL slave_connections_needed_for_purge = 0")
+		_, err = s.Query(ctx, "SET GLOBAL slave_connections_needed_for_purge = 0")
 	}
 	return err
 }
+
+// ReplicaUser is the account with which the replica connects. No site can have that name.
+const ReplicaUser = "iwx.replica"

@@ -1,6 +1,7 @@
 package database
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"path"
@@ -18,7 +19,7 @@ const (
 )
 
 // LoginFile returns the path of the PHP file with the login to a site's database.
-func LoginFile(of *site.Database) string { return path.Join(of.Site.Home, fileName(of, loginPHP)) }
+func LoginFile(of *site.Database) string { return path.Join(of.Site.Home, FileName(of, loginPHP)) }
 
 // LoginFiles returns LoginFile and the other files with that login, relative to the site's directory.
 func LoginFiles(of *site.Database) []string {
@@ -42,7 +43,7 @@ func (s *Server) PutLogin(of *site.Database) (stay []string, err error) {
 		address = net.JoinHostPort(s.Name, s.Port)
 	}
 	password, tls := s.Password(of), ""
-	if s.tls == nil {
+	if s.TLS == nil {
 		tls = "\n[client-mariadb]\n" + optionalTLS + "\n"
 	}
 	return s.putFiles(of, map[string]string{
@@ -54,7 +55,7 @@ define('DB_NAME', '%s');
 define('DB_USER', '%[4]s');
 define('DB_PASSWORD', '%s');
 define('DB_HOST', '%s');
-`, of.Site.Domain, LoginMark, strings.Repeat("/..", strings.Count(of.Site.RelativeRoot(), "/")+1)+"/home/"+fileName(of, loginPHP), of.Name, password, address),
+`, of.Site.Domain, LoginMark, strings.Repeat("/..", strings.Count(of.Site.RelativeRoot(), "/")+1)+"/home/"+FileName(of, loginPHP), of.Name, password, address),
 		loginCnf: fmt.Sprintf(`# The database of %s, %s.
 [client]
 host = %s
@@ -81,14 +82,40 @@ func (s *Server) putFiles(of *site.Database, texts map[string]string) (stay []st
 		if !of.IsMain() && kind == loginCnf { // the client reads only one
 			continue
 		}
-		name := fileName(of, kind)
-		stays, err := s.homes.PutFile(of.Site, name, texts[kind], LoginMark)
+		name := FileName(of, kind)
+		stays, err := s.Homes.PutFile(of.Site, name, texts[kind], LoginMark)
 		if err != nil {
 			return nil, err
 		}
 		if stays {
-			stay = append(stay, filepath.Join("/", s.homes.Root, of.Site.Home, name))
+			stay = append(stay, filepath.Join("/", s.Homes.Root, of.Site.Home, name))
 		}
 	}
 	return stay, nil
+}
+
+// RefreshLogin is PutLogin, unless the customer has changed the password: then the files may have the new one.
+func (s *Server) RefreshLogin(ctx context.Context, of *site.Database) (stay []string, err error) {
+	if known, err := s.KnowsPassword(ctx, of); !known {
+		return nil, err
+	}
+	return s.PutLogin(of)
+}
+
+// KnowsPassword reports whether Password is that of a site's account, even if the account is locked.
+func (s *Server) KnowsPassword(ctx context.Context, of *site.Database) (bool, error) {
+	if own, err := s.Customer(ctx, of); own != nil || err != nil {
+		return own != nil, err
+	}
+	hashes, err := s.Hashes(ctx, []string{of.Name})
+	return site.MatchesDatabaseHash(hashes[of.Name], s.Password(of)), err
+}
+
+// FileName returns the name of a file that belongs to a database: database.sql for that of a user's first site,
+// and database-NAME.sql for the others.
+func FileName(of *site.Database, name string) string {
+	if !of.IsMain() {
+		return strings.Replace(name, ".", "-"+of.Name+".", 1)
+	}
+	return name
 }

@@ -28,31 +28,31 @@ func (s *Server) Pause(ctx context.Context, owned []*site.Database, users, datab
 	var locks, unlocks []string
 	var events [][2]string // the definer, and the statement
 	for _, user := range users {
-		for _, host := range c.accounts[user] {
-			if rows, err := s.query(ctx, "SHOW CREATE USER "+accountName(user, host)); err != nil {
+		for _, host := range c.Accounts[user] {
+			if rows, err := s.Query(ctx, "SHOW CREATE USER "+AccountName(user, host)); err != nil {
 				return err
 			} else if !strings.Contains(strings.Join(rows, ""), " ACCOUNT LOCK") {
 				all.Accounts = lists.AppendNew(all.Accounts, [2]string{user, host})
-				locks = append(locks, "ALTER USER "+accountName(user, host)+" ACCOUNT LOCK")
+				locks = append(locks, "ALTER USER "+AccountName(user, host)+" ACCOUNT LOCK")
 			}
 		}
 	}
 	for _, a := range all.Accounts {
 		if slices.Contains(users, a[0]) {
 			after.Accounts = append(after.Accounts, a)
-		} else if slices.Contains(c.accounts[a[0]], a[1]) {
-			unlocks = append(unlocks, "ALTER USER "+accountName(a[0], a[1])+" ACCOUNT UNLOCK")
+		} else if slices.Contains(c.Accounts[a[0]], a[1]) {
+			unlocks = append(unlocks, "ALTER USER "+AccountName(a[0], a[1])+" ACCOUNT UNLOCK")
 		}
 	}
 
 	names := slices.Concat([]string{""}, databases, lists.Map(before.Events, func(e [2]string) string { return e[0] }))
-	rows, err := s.query(ctx, `SELECT event_schema, event_name, status, LEFT(definer, CHAR_LENGTH(definer) - LOCATE('@', REVERSE(definer))), SUBSTRING_INDEX(definer, '@', -1),
-		collation_connection FROM information_schema.events WHERE event_schema IN (`+lists.Join(names, ", ", quoteText)+")")
+	rows, err := s.Query(ctx, `SELECT event_schema, event_name, status, LEFT(definer, CHAR_LENGTH(definer) - LOCATE('@', REVERSE(definer))), SUBSTRING_INDEX(definer, '@', -1),
+		collation_connection FROM information_schema.events WHERE event_schema IN (`+lists.Join(names, ", ", QuoteText)+")")
 	if err != nil {
 		return err
 	}
 	for _, row := range rows {
-		f := columns(row)
+		f := Columns(row)
 		event, paused, action := [2]string{f[0], f[1]}, slices.Contains(databases, f[0]), ""
 		if paused && f[2] == "ENABLED" {
 			all.Events = lists.AppendNew(all.Events, event)
@@ -65,7 +65,7 @@ func (s *Server) Pause(ctx context.Context, owned []*site.Database, users, datab
 		}
 		if action != "" { // Without DEFINER, the event would run as the administrator from now on.
 			events = append(events, [2]string{f[3], fmt.Sprintf("SET sql_mode = '', collation_connection = %s;\nUSE %s;\nALTER DEFINER = %s EVENT %s %s",
-				quoteText(f[5]), quoteName(f[0]), accountName(f[3], f[4]), quoteName(f[1]), action)})
+				QuoteText(f[5]), QuoteName(f[0]), AccountName(f[3], f[4]), QuoteName(f[1]), action)})
 		}
 	}
 	if err := save(all); err != nil {
@@ -73,30 +73,30 @@ func (s *Server) Pause(ctx context.Context, owned []*site.Database, users, datab
 	}
 	statements := slices.Concat(locks, unlocks, lists.Map(events, func(e [2]string) string { return e[1] }))
 	var eventErr error // It must not keep the accounts from being locked.
-	if s.mysql {       // A definer may have to log in, so its account is unlocked first, or locked afterwards.
+	if s.Mysql {       // A definer may have to log in, so its account is unlocked first, or locked afterwards.
 		statements = locks
-		if _, err := s.query(ctx, append(unlocks, "DO 1")...); err != nil {
+		if _, err := s.Query(ctx, append(unlocks, "DO 1")...); err != nil {
 			return err
 		}
 		for _, e := range events {
 			eventErr = cmp.Or(eventErr, s.alterOwnEvent(ctx, e[0], e[1], owned))
 		}
 	}
-	err = s.killConnections(ctx, append(statements, "SET collation_connection = DEFAULT", "SELECT id FROM information_schema.processlist WHERE user IN ("+lists.Join(append([]string{"-"}, users...), ", ", quoteText)+")")...)
+	err = s.killConnections(ctx, append(statements, "SET collation_connection = DEFAULT", "SELECT id FROM information_schema.processlist WHERE user IN ("+lists.Join(append([]string{"-"}, users...), ", ", QuoteText)+")")...)
 	if err := cmp.Or(err, eventErr); err != nil {
 		return err
 	}
 	return save(after)
 }
 
-// unpaused returns a writer for the dump of a database that enables the events which Pause has disabled, since a
+// Unpaused returns a writer for the dump of a database that enables the events which Pause has disabled, since a
 // suspension is not part of the data. The dump must end with a newline.
-func (s *Server) unpaused(to io.Writer, name string) io.Writer {
+func (s *Server) Unpaused(to io.Writer, name string) io.Writer {
 	var events []string
 	for _, pause := range s.pauses {
 		for _, event := range pause.Events {
 			if event[0] == name {
-				events = append(events, regexp.QuoteMeta(quoteName(event[1])))
+				events = append(events, regexp.QuoteMeta(QuoteName(event[1])))
 			}
 		}
 	}

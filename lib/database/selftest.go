@@ -21,15 +21,15 @@ func SelfTestLogin(ctx context.Context, here *local.Server) (*selftest.Login, er
 		return nil, err
 	}
 	password := s.Password(&site.Database{Site: &site.Site{Account: site.Account{User: selfTestUser}}})
-	login := &selftest.Login{Host: s.Name, Port: s.Port, User: selfTestUser, Password: password, TLS: s.tls != nil}
-	rows, err := s.query(ctx, "SELECT @@read_only", "SELECT Host FROM mysql.user WHERE User = "+quoteText(selfTestUser))
+	login := &selftest.Login{Host: s.Name, Port: s.Port, User: selfTestUser, Password: password, TLS: s.TLS != nil}
+	rows, err := s.Query(ctx, "SELECT @@read_only", "SELECT Host FROM mysql.user WHERE User = "+QuoteText(selfTestUser))
 	if err != nil || len(rows) == 0 {
 		return nil, err
 	}
 	var statements []string
-	for _, from := range s.from {
+	for _, from := range s.From {
 		if !slices.Contains(rows[1:], from) {
-			statements = append(statements, "CREATE USER IF NOT EXISTS "+accountName(selfTestUser, from)+" IDENTIFIED BY '"+login.Password+"'")
+			statements = append(statements, "CREATE USER IF NOT EXISTS "+AccountName(selfTestUser, from)+" IDENTIFIED BY '"+login.Password+"'")
 		}
 	}
 	switch {
@@ -37,7 +37,7 @@ func SelfTestLogin(ctx context.Context, here *local.Server) (*selftest.Login, er
 	case rows[0] != "0" && rows[0] != "OFF":
 		err = fault.New(fault.Busy, "%s is read-only", s)
 	default:
-		_, err = s.query(ctx, statements...)
+		_, err = s.Query(ctx, statements...)
 	}
 	return login, err
 }
@@ -51,10 +51,10 @@ func DropSelfTestLogin(ctx context.Context, here *local.Server) error {
 	if err != nil {
 		return err
 	}
-	hosts, err := s.query(ctx, "SELECT Host FROM mysql.user WHERE User = "+quoteText(selfTestUser))
+	hosts, err := s.Query(ctx, "SELECT Host FROM mysql.user WHERE User = "+QuoteText(selfTestUser))
 	for _, from := range hosts {
 		if err == nil {
-			_, err = s.query(ctx, "DROP USER IF EXISTS "+accountName(selfTestUser, from))
+			_, err = s.Query(ctx, "DROP USER IF EXISTS "+AccountName(selfTestUser, from))
 		}
 	}
 	return err

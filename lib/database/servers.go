@@ -10,7 +10,7 @@ import (
 
 // AdmitServers creates the accounts that the sites need to connect from every server of the cluster. Repeating it is safe.
 func AdmitServers(ctx context.Context, here *local.Server) error {
-	return eachAccount(ctx, here, func(s *Server, of *site.Database, c *Content) error { return s.letInIfMissing(ctx, of, c) })
+	return eachAccount(ctx, here, func(s *Server, of *site.Database, c *Content) error { return s.LetInIfMissing(ctx, of, c) })
 }
 
 // PutLogins rewrites the login files of all sites after database.server has changed.
@@ -26,7 +26,7 @@ func eachAccount(ctx context.Context, here *local.Server, do func(*Server, *site
 	}
 	s, c, err := Inspect(ctx, here, sites[0].Name) // the tables do not matter
 	for _, of := range sites {
-		if c.accounts[of.Name] != nil {
+		if c.Accounts[of.Name] != nil {
 			err = errors.Join(err, do(s, of, c))
 		}
 	}

@@ -20,12 +20,12 @@ func Sizes(ctx context.Context, here *local.Server, names []string) (map[string]
 	// With one name in each query, the server opens only the tables of that database.
 	statements := []string{shortLockWait + " /*!80003 , information_schema_stats_expiry = 0 */"} // MySQL would repeat its figures for a day.
 	for _, name := range names {
-		statements = append(statements, "SELECT "+quoteText(name)+", COALESCE(SUM(data_length + index_length), 0) FROM information_schema.tables WHERE table_schema = "+quoteText(name))
+		statements = append(statements, "SELECT "+QuoteText(name)+", COALESCE(SUM(data_length + index_length), 0) FROM information_schema.tables WHERE table_schema = "+QuoteText(name))
 	}
-	rows, err := s.queryWithin(ctx, execLimit, statements...)
+	rows, err := s.QueryWithin(ctx, ExecLimit, statements...)
 	sizes := map[string]int64{}
 	for _, row := range rows {
-		if f := columns(row); len(f) == 2 {
+		if f := Columns(row); len(f) == 2 {
 			sizes[f[0]], _ = strconv.ParseInt(f[1], 10, 64)
 		}
 	}

@@ -19,8 +19,8 @@ func (s *Server) PutUsers(ctx context.Context, of *site.Account, former []site.D
 		if of.DatabaseUser(u.Name) != nil {
 			continue
 		}
-		for _, host := range slices.Concat(c.accounts[u.Name], s.from) {
-			statements = append(statements, "DROP USER IF EXISTS "+accountName(u.Name, host))
+		for _, host := range slices.Concat(c.Accounts[u.Name], s.From) {
+			statements = append(statements, "DROP USER IF EXISTS "+AccountName(u.Name, host))
 		}
 		if i := slices.Index(Names(databases), u.Name); i >= 0 {
 			statements = append(statements, s.letIn(databases[i])...)
@@ -31,31 +31,31 @@ func (s *Server) PutUsers(ctx context.Context, of *site.Account, former []site.D
 		if old != nil && old.SameLogin(u) && maps.Equal(old.Grants, u.Grants) {
 			continue
 		}
-		for _, from := range s.from {
-			account := accountName(u.Name, from)
+		for _, from := range s.From {
+			account := AccountName(u.Name, from)
 			statements = append(statements, s.createUser(u.Name, from, withHash(s.hashOf(u))+connectionLimit(of)), "REVOKE ALL, GRANT OPTION FROM "+account)
 			if old == nil || !old.SameLogin(u) {
 				statements = append(statements, "ALTER USER "+account+withHash(s.hashOf(u)))
 			}
 		}
 		for _, name := range Names(databases) {
-			statements = append(statements, s.grantsOn(name, u)...)
+			statements = append(statements, s.GrantsOn(name, u)...)
 		}
 	}
 	if statements == nil {
 		return nil
 	}
-	return s.exec(ctx, statements...)
+	return s.Exec(ctx, statements...)
 }
 
-// grantsOn returns the statements that give a database user its privileges on one database. A user with the name
+// GrantsOn returns the statements that give a database user its privileges on one database. A user with the name
 // of the database is that database's own account, and has all of them.
-func (s *Server) grantsOn(name string, u site.DatabaseUser) []string {
+func (s *Server) GrantsOn(name string, u site.DatabaseUser) []string {
 	switch {
 	case u.Name == name:
-		return s.grant(site.AllPrivileges, name, u.Name)
+		return s.Grant(site.AllPrivileges, name, u.Name)
 	case u.Grants[name] != "":
-		return s.grant(u.Grants[name], name, u.Name)
+		return s.Grant(u.Grants[name], name, u.Name)
 	}
 	return nil
 }
@@ -64,9 +64,9 @@ func (s *Server) grantsOn(name string, u site.DatabaseUser) []string {
 // the server has lost its data.
 func (s *Server) missingUsers(of *site.Database, c *Content) (statements []string) {
 	for _, u := range of.Site.DatabaseUsers {
-		grants, before := s.grantsOn(of.Name, u), len(statements)
-		for _, from := range s.from {
-			if grants != nil && (!slices.Contains(c.accounts[u.Name], from) || !c.Has(of.Name)) {
+		grants, before := s.GrantsOn(of.Name, u), len(statements)
+		for _, from := range s.From {
+			if grants != nil && (!slices.Contains(c.Accounts[u.Name], from) || !c.Has(of.Name)) {
 				statements = append(statements, s.createUser(u.Name, from, withHash(s.hashOf(u))+connectionLimit(&of.Site.Account)))
 			}
 		}
@@ -81,8 +81,8 @@ func (s *Server) missingUsers(of *site.Database, c *Content) (statements []strin
 // keeps them when the database is dropped, and they would apply to the next customer's with that name.
 func (s *Server) revokeUsers(of *site.Database, c *Content) (statements []string) {
 	for _, u := range of.Site.DatabaseUsers {
-		for _, host := range c.accounts[u.Name] {
-			on, account := " ON "+s.grantPattern(of.Name), accountName(u.Name, host)
+		for _, host := range c.Accounts[u.Name] {
+			on, account := " ON "+s.GrantPattern(of.Name), AccountName(u.Name, host)
 			statements = append(statements, "GRANT SELECT"+on+" TO "+account, "REVOKE ALL"+on+" FROM "+account) // REVOKE fails if there is nothing to revoke
 		}
 	}
@@ -92,10 +92,10 @@ func (s *Server) revokeUsers(of *site.Database, c *Content) (statements []string
 // Hashes returns the present password hashes of database users, by name, for site.MatchesDatabaseHash. It leaves
 // out those that log in otherwise.
 func (s *Server) Hashes(ctx context.Context, users []string) (map[string]string, error) {
-	rows, err := s.query(ctx, "SELECT User, Host, "+passwordHash+" FROM mysql.user")
+	rows, err := s.Query(ctx, "SELECT User, Host, "+passwordHash+" FROM mysql.user")
 	hashes := map[string]string{}
 	for _, row := range rows {
-		if f := columns(row); slices.Contains(users, f[0]) && slices.Contains(s.from, f[1]) && (strings.HasPrefix(f[2], "*") || site.IsSHA2(f[2])) {
+		if f := Columns(row); slices.Contains(users, f[0]) && slices.Contains(s.From, f[1]) && (strings.HasPrefix(f[2], "*") || site.IsSHA2(f[2])) {
 			hashes[f[0]] = f[2]
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/converge/storage"
 	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
@@ -139,7 +140,7 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		// witness takes part in "failover" too.
 		duty("mirror", n.copier.CopyFiles),
 		n.periodic("replica", daemon.Every(5*time.Second), n.copier.ResumeReplica, "cannot resume the replica"),
-		n.periodic("relay logs", daemon.Every(time.Second).OnError(time.Minute), database.ReplicaOf(s).KeepRelayLogs, "cannot keep the relay logs"),
+		n.periodic("relay logs", daemon.Every(time.Second).OnError(time.Minute), replication.ReplicaOf(s).KeepRelayLogs, "cannot keep the relay logs"),
 		duty("new mail", n.copier.CopyNewMail),
 		duty("failover", n.sentry.Run),
 		duty("fence test", n.sentry.TestFence),

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/database"
+	"iwx/lib/database/recovery"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -22,14 +22,14 @@ import (
 // have another host name, and so no version of iwx takes them for snapshots of the sites. Each log is in one of them, and
 // a tag describes it, so that listing the snapshots is enough to choose among the logs.
 
-const logTag = "binlog:" // followed by a database.BinaryLog, as JSON in base64, because a tag cannot contain a comma
+const logTag = "binlog:" // followed by a recovery.BinaryLog, as JSON in base64, because a tag cannot contain a comma
 
 func (r *Repository) logHost() string { return r.cluster + "/binary-logs" }
 
 // logs returns the binary logs in a snapshot.
-func (s Snapshot) logs() (logs []database.BinaryLog) {
+func (s Snapshot) logs() (logs []recovery.BinaryLog) {
 	for _, tag := range lists.CutPrefix(s.Tags, logTag) {
-		log := database.BinaryLog{Snapshot: s.ID}
+		log := recovery.BinaryLog{Snapshot: s.ID}
 		text, err := base64.RawURLEncoding.DecodeString(tag)
 		if err == nil && json.Unmarshal(text, &log) == nil && filepath.IsLocal(log.File) {
 			logs = append(logs, log)
@@ -46,14 +46,14 @@ func (r *Repository) logSnapshots(ctx context.Context) (list []Snapshot, err err
 }
 
 // Logs returns the binary logs in the repository.
-func (r *Repository) Logs(ctx context.Context) ([]database.BinaryLog, error) {
+func (r *Repository) Logs(ctx context.Context) ([]recovery.BinaryLog, error) {
 	list, err := r.logSnapshots(ctx)
 	return slices.Concat(lists.Map(list, Snapshot.logs)...), err
 }
 
 // SaveLogs stores the binary logs on this server that the repository lacks, with all transactions so far. replaced
 // says that another server has become the manager. Repeating it is safe.
-func (r *Repository) SaveLogs(ctx context.Context, server *local.Server, here *database.Logs, replaced bool) error {
+func (r *Repository) SaveLogs(ctx context.Context, server *local.Server, here *recovery.Logs, replaced bool) error {
 	defer server.AnnounceIfSlow("store the binary logs in " + r.Location)()
 	stored, err := r.Logs(ctx)
 	if err != nil {
@@ -66,9 +66,9 @@ func (r *Repository) SaveLogs(ctx context.Context, server *local.Server, here *d
 	if err != nil {
 		return err
 	}
-	written = slices.DeleteFunc(written, func(log database.BinaryLog) bool { return log.Open })
+	written = slices.DeleteFunc(written, func(log recovery.BinaryLog) bool { return log.Open })
 	if replaced {
-		written = database.AsReplaced(written)
+		written = recovery.AsReplaced(written)
 	}
 	stage, err := NewWorkStage(server)
 	if err != nil {
@@ -89,15 +89,15 @@ func (r *Repository) SaveLogs(ctx context.Context, server *local.Server, here *d
 
 // batchLogs divides the logs that are neither stored nor expired among snapshots. The logs of a snapshot are in one
 // directory, and end on the same day, since they expire together.
-func batchLogs(logs, stored []database.BinaryLog, now time.Time) [][]database.BinaryLog {
-	due := lists.Filter(logs, func(log database.BinaryLog) bool {
-		return now.Sub(log.Until) < database.LogLife && !log.IsIn(stored)
+func batchLogs(logs, stored []recovery.BinaryLog, now time.Time) [][]recovery.BinaryLog {
+	due := lists.Filter(logs, func(log recovery.BinaryLog) bool {
+		return now.Sub(log.Until) < recovery.LogLife && !log.IsIn(stored)
 	})
-	batches := lists.Group(due, func(log database.BinaryLog) string { return log.Until.UTC().Format(time.DateOnly) + log.Dir })
-	return lists.Map(slices.Sorted(maps.Keys(batches)), func(key string) []database.BinaryLog { return batches[key] })
+	batches := lists.Group(due, func(log recovery.BinaryLog) string { return log.Until.UTC().Format(time.DateOnly) + log.Dir })
+	return lists.Map(slices.Sorted(maps.Keys(batches)), func(key string) []recovery.BinaryLog { return batches[key] })
 }
 
-func (r *Repository) saveBatch(ctx context.Context, logs []database.BinaryLog) error {
+func (r *Repository) saveBatch(ctx context.Context, logs []recovery.BinaryLog) error {
 	// With the time of the first log, "latest" still means the last snapshot of the sites to restic.
 	options := []string{"--host", r.logHost(), "--force", "--time", logs[0].Begin().Add(-time.Second).Local().Format(time.DateTime)}
 	var files []string
@@ -118,7 +118,7 @@ func (r *Repository) saveBatch(ctx context.Context, logs []database.BinaryLog) e
 }
 
 // FetchLogs restores below dir those of the logs that are only in the repository, and sets their Dir.
-func (r *Repository) FetchLogs(ctx context.Context, logs []database.BinaryLog, dir string) error {
+func (r *Repository) FetchLogs(ctx context.Context, logs []recovery.BinaryLog, dir string) error {
 	paths := map[string][]string{} // by snapshot
 	var size int64
 	for i, log := range logs {
@@ -141,11 +141,11 @@ func (r *Repository) FetchLogs(ctx context.Context, logs []database.BinaryLog, d
 	return nil
 }
 
-// expiredLogs returns the snapshots of binary logs that are no longer needed to go back by database.LogLife. That starts
+// expiredLogs returns the snapshots of binary logs that are no longer needed to go back by recovery.LogLife. That starts
 // from the last dump before then, so it needs the logs of up to one more day. kept are the remaining snapshots of the
 // sites, the newest first.
 func expiredLogs(list, kept []Snapshot, now time.Time) []Snapshot {
-	oldest := now.Add(-database.LogLife)
+	oldest := now.Add(-recovery.LogLife)
 	base := lists.Find(kept, func(s Snapshot) bool { return !s.Time.After(oldest) })
 	if base != nil && oldest.Sub(base.Time) < 24*time.Hour {
 		oldest = base.Time.Truncate(time.Second)
@@ -155,6 +155,6 @@ func expiredLogs(list, kept []Snapshot, now time.Time) []Snapshot {
 		if logs == nil { // A later version may have described them differently.
 			return s.Time.Before(oldest)
 		}
-		return !slices.ContainsFunc(logs, func(log database.BinaryLog) bool { return !log.Until.Before(oldest) })
+		return !slices.ContainsFunc(logs, func(log recovery.BinaryLog) bool { return !log.Until.Before(oldest) })
 	})
 }

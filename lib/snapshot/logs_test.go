@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"iwx/lib/database"
+	"iwx/lib/database/recovery"
 	"iwx/lib/sys/lists"
 )
 
@@ -21,20 +21,20 @@ func TestLogs(t *testing.T) {
 
 	const day = 24 * time.Hour
 	now, dir := time.Now(), t.TempDir()
-	var logs []database.BinaryLog
+	var logs []recovery.BinaryLog
 	for i, age := range []time.Duration{11 * day, 9 * day, -time.Minute} {
 		name := fmt.Sprint("binlog.", i)
 		write(t, filepath.Join(dir, name), name)
-		logs = append(logs, database.BinaryLog{Name: name, File: name, Dir: dir, Until: now.Add(-age)})
+		logs = append(logs, recovery.BinaryLog{Name: name, File: name, Dir: dir, Until: now.Add(-age)})
 	}
 	for _, batch := range batchLogs(logs, nil, now) {
 		must(t, r.saveBatch(t.Context(), batch))
 	}
-	expect := func(want ...string) []database.BinaryLog {
+	expect := func(want ...string) []recovery.BinaryLog {
 		t.Helper()
 		stored, err := r.Logs(t.Context())
 		must(t, err)
-		names := lists.Unique(lists.Map(stored, func(log database.BinaryLog) string { return log.Name }))
+		names := lists.Unique(lists.Map(stored, func(log recovery.BinaryLog) string { return log.Name }))
 		if !slices.Equal(names, want) {
 			t.Fatalf("the repository has the logs %q, want %q", names, want)
 		}
@@ -67,10 +67,10 @@ func TestSaveRebuiltLog(t *testing.T) {
 	stage, err := NewWorkStage(server)
 	must(t, err)
 	defer stage.Remove()
-	log := database.BinaryLog{Name: "binlog.000001", File: "1-1-binlog.000001", Dir: stage.Dir}
+	log := recovery.BinaryLog{Name: "binlog.000001", File: "1-1-binlog.000001", Dir: stage.Dir}
 	log.Origin.Created = uint32(time.Now().Unix())
 	write(t, log.Path(), "events")
-	must(t, r.saveBatch(t.Context(), []database.BinaryLog{log}))
+	must(t, r.saveBatch(t.Context(), []recovery.BinaryLog{log}))
 
 	stored, err := r.Logs(t.Context())
 	must(t, err)

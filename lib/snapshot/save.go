@@ -12,7 +12,7 @@ import (
 	"strings"
 	"syscall"
 
-	"iwx/lib/database"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
@@ -77,7 +77,7 @@ func (r *Repository) backupFiles(ctx context.Context, paths []string, options ..
 	temporary := []string{
 		"--exclude", StagePrefix + "*",
 		"--exclude", site.SelfTestScratch + "/*",
-		"--exclude", "." + strings.Replace(database.DumpName, ".", "*.", 1) + ".*.tmp",
+		"--exclude", "." + strings.Replace(sqldump.DumpName, ".", "*.", 1) + ".*.tmp",
 	}
 	return r.backup(ctx, r.root, paths, append(temporary, options...)...)
 }

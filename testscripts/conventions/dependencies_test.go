@@ -55,7 +55,7 @@ func TestWhatLayersMustNotDependOn(t *testing.T) {
 		{why: "the path of a queued command does not lead through hosting code",
 			packages: `cluster/replay|local(/held)?|nodestatus/await`, forbidden: `(site|mail|dns)(/.*)?`, onlyDirectly: true},
 		{why: "operations talk to the user through local.UI",
-			packages: `ops/.*|database|snapshot|desired|nodestatus`, forbidden: `cli`, onlyDirectly: true},
+			packages: `ops/.*|database(/.*)?|snapshot|desired|nodestatus`, forbidden: `cli`, onlyDirectly: true},
 	} {
 		applies, forbidden := regexp.MustCompile(`^lib/(`+rule.packages+`)$`), regexp.MustCompile(`^lib/(`+rule.forbidden+`)$`)
 		checked := 0

@@ -50,7 +50,7 @@ func layers() [][]string {
 		// the server that a tool runs on
 		{"lib/local", "lib/local/teardown", "lib/local/held", "lib/local/front"},
 		// MariaDB and restic
-		{"lib/database", "lib/snapshot"},
+		{"lib/database", "lib/database/databasetest", "lib/database/sqldump", "lib/database/recovery", "lib/database/replication", "lib/snapshot"},
 		// the desired and the observed state
 		{"lib/desired", "lib/desired/zonestate", "lib/nodestatus", "lib/nodestatus/await", "lib/nodestatus/logs"},
 		// what sites, mail and DNS add to a server, and applying its profile

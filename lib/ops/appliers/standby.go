@@ -11,7 +11,7 @@ import (
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/converge"
 	"iwx/lib/converge/storage"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/sys/conf"
@@ -34,7 +34,7 @@ type standbyApplier struct {
 
 // Remove implements converge.Applier. It keeps the databases.
 func (a standbyApplier) Remove(ctx context.Context, item converge.Item) error {
-	_ = database.ReplicaOf(a.server).End(ctx) // there may be no MariaDB; the next standby ends the login of this one
+	_ = replication.ReplicaOf(a.server).End(ctx) // there may be no MariaDB; the next standby ends the login of this one
 	return a.Applier.Remove(ctx, item)
 }
 

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"iwx/lib/database"
+	"iwx/lib/database/recovery"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
 	"iwx/lib/site"
@@ -33,7 +35,7 @@ func dumpDatabases(ctx context.Context, here *local.Server, lacks snapshot.Lacks
 		return err
 	}
 	defer here.AnnounceIfSlow("dump " + human.Count(len(list), "database", "databases"))()
-	outcomes, err := server.DumpAll(ctx, list)
+	outcomes, err := sqldump.DumpAll(ctx, server, list)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -53,7 +55,7 @@ func dumpDatabases(ctx context.Context, here *local.Server, lacks snapshot.Lacks
 
 // Database restores the database of a site as request says. request.Dump names a file, absolute or in the site's
 // directory. If it is "", the dump is the last one, or with r.At or r.User the newest in the snapshots.
-func (r *Recovery) Database(of *site.Database, request database.Request) error {
+func (r *Recovery) Database(of *site.Database, request sqldump.Request) error {
 	switch {
 	case request.Dump != "":
 		request.Dump = r.absolute(of.Site, request.Dump)
@@ -63,12 +65,12 @@ func (r *Recovery) Database(of *site.Database, request database.Request) error {
 				return fault.Hint(err, "copy the dump to /root first")
 			}
 		}
-		if err := database.CheckDumpOf(of, request.Dump); err != nil {
+		if err := sqldump.CheckDumpOf(of, request.Dump); err != nil {
 			return err
 		}
 		return r.loadDatabase(of, request)
-	case r.At.IsZero() && r.User == "" && r.exists(database.DumpOf(of)):
-		request.Dump = r.onDisk(database.DumpOf(of))
+	case r.At.IsZero() && r.User == "" && r.exists(sqldump.DumpOf(of)):
+		request.Dump = r.onDisk(sqldump.DumpOf(of))
 		return r.loadDatabase(of, request)
 	}
 	former, err := r.formerOwner(of.Site)
@@ -123,7 +125,7 @@ func (r *Recovery) presentDatabase(s *site.Site, name string) (*site.Database, e
 
 // dumpNames returns the names that a database's dump can have in the directory of its site: with tables, and without.
 func dumpNames(of *site.Database) []string {
-	return []string{filepath.Base(database.DumpOf(of)), filepath.Base(database.EmptyDumpOf(of))}
+	return []string{filepath.Base(sqldump.DumpOf(of)), filepath.Base(sqldump.EmptyDumpOf(of))}
 }
 
 // dumpIn returns the path of a database's dump in a directory, or "" if there is none.
@@ -137,13 +139,13 @@ func dumpIn(dir string, of *site.Database) string {
 }
 
 // loadDatabase restores a site's database as request says, and reports the result; a dry run only describes it.
-func (r *Recovery) loadDatabase(of *site.Database, request database.Request) error {
+func (r *Recovery) loadDatabase(of *site.Database, request sqldump.Request) error {
 	server, err := database.Open(r.ctx, r.Server)
 	if err != nil {
 		return err
 	}
 	request.Now = r.Now()
-	restore, err := server.Plan(r.ctx, of, request)
+	restore, err := sqldump.PlanRestore(r.ctx, server, of, request)
 	if err != nil {
 		return err
 	}
@@ -189,9 +191,9 @@ func (r *Recovery) Finish() {
 	if err != nil {
 		return
 	}
-	if err := server.CheckReplayable(r.ctx); err == nil && r.Config.Backup.Repository != "" { // Otherwise the last dump is the only one.
+	if err := recovery.CheckReplayable(r.ctx, server); err == nil && r.Config.Backup.Repository != "" { // Otherwise the last dump is the only one.
 		defer r.AnnounceIfSlow("dump the restored databases")()
-		_, _ = server.DumpAll(r.ctx, r.replaced) // The next hourly dump reports an error.
+		_, _ = sqldump.DumpAll(r.ctx, server, r.replaced) // The next hourly dump reports an error.
 		if !r.Sandboxed() {
 			_ = systemd.Do(r.ctx, "start --no-block", "iwx-snapshot.service") // Otherwise its timer does that.
 		}
@@ -225,26 +227,26 @@ func (r *Recovery) restoreLostDatabases() (int, error) {
 		return 0, err
 	}
 	var failed fault.List
-	lost := database.Lost(r.Root, list, content)
+	lost := sqldump.Lost(r.Root, list, content)
 	for _, of := range list {
 		if !content.Exists(of.Name) && !slices.Contains(lost, of) && r.exists(of.Site.Dir) { // a missing home may have its dump
 			lost = append(lost, of)
 		}
 		if !r.DryRun {
-			failed.Add(server.RecreateIdleUsers(r.ctx, of, content))
+			failed.Add(sqldump.RecreateIdleUsers(r.ctx, server, of, content))
 		}
 	}
 	for _, of := range lost {
 		if dump := dumpIn(r.onDisk(of.Site.Dir), of); dump != "" && !r.At.IsZero() {
-			if err = r.Database(of, database.Request{}); errors.Is(err, errNotFound) {
+			if err = r.Database(of, sqldump.Request{}); errors.Is(err, errNotFound) {
 				r.Warnf("database %s has no dump from that time, so it gets its last one", of.Name)
-				err = r.loadDatabase(of, database.Request{Dump: dump})
+				err = r.loadDatabase(of, sqldump.Request{Dump: dump})
 			}
 		} else if dump != "" {
-			err = r.loadDatabase(of, database.Request{Dump: dump})
+			err = r.loadDatabase(of, sqldump.Request{Dump: dump})
 		} else if r.DryRun {
 			err = r.Printf("would re-create database %s without tables: it has no dump\n", of.Name)
-		} else if err = server.Recreate(r.ctx, of, content); err == nil {
+		} else if err = sqldump.Recreate(r.ctx, server, of, content); err == nil {
 			r.Notef("re-created database %s without tables: it has no dump", of.Name)
 			err = r.refreshLogin(of)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/archive"
 	"iwx/lib/database"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/ops/migrate"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/queue"
@@ -224,7 +225,7 @@ func (c *crossing) chooseDumps(candidates []*site.Database, selection *ownership
 		case dump == "":
 			c.Warnf("database %s is unchanged: the snapshot has no dump of it", of.Name)
 		default:
-			if err := database.CheckDumpOf(old, dump); err != nil {
+			if err := sqldump.CheckDumpOf(old, dump); err != nil {
 				return nil, err
 			}
 			dumps[dump] = dumpNames(of)[slices.Index(dumpNames(old), path.Base(dump))]
@@ -319,7 +320,7 @@ func (r *Recovery) filesFromFormer(s *site.Site, t *tenure, what, to string) err
 }
 
 // databaseFromFormer is Database for a snapshot of a former account.
-func (r *Recovery) databaseFromFormer(of *site.Database, t *tenure, request database.Request) error {
+func (r *Recovery) databaseFromFormer(of *site.Database, t *tenure, request sqldump.Request) error {
 	c, err := r.cross(of.Site, t, dumpNames(of)[0])
 	if err != nil {
 		return err

@@ -7,7 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/database"
+	"iwx/lib/database/recovery"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
@@ -19,34 +20,34 @@ type logFinder struct {
 	dir   string // for the logs that are fetched or rebuilt
 	until time.Time
 
-	here     *database.Logs
-	logs     []database.BinaryLog // those on this server come first, and so are preferred
+	here     *recovery.Logs
+	logs     []recovery.BinaryLog // those on this server come first, and so are preferred
 	complete bool                 // logs also has those of other servers
 	reached  time.Time            // the latest time before a gap
 }
 
 // route returns the logs that lead on from a dump. It asks the repository only if this server's own are not enough.
-func (f *logFinder) route(from database.Position) ([]database.BinaryLog, error) {
+func (f *logFinder) route(from sqldump.Position) ([]recovery.BinaryLog, error) {
 	if f.here == nil {
 		if err := f.readOwn(); err != nil {
 			return nil, err
 		}
 	}
-	route, err := database.Route(f.logs, from, f.until)
+	route, err := recovery.Route(f.logs, from, f.until)
 	if err != nil && !f.complete {
 		if err := f.readOthers(); err != nil {
 			return nil, err
 		}
-		route, err = database.Route(f.logs, from, f.until)
+		route, err = recovery.Route(f.logs, from, f.until)
 	}
-	if gap, isGap := errors.AsType[*database.Gap](err); isGap && gap.Since.After(f.reached) && !gap.Since.Before(from.At) {
+	if gap, isGap := errors.AsType[*recovery.Gap](err); isGap && gap.Since.After(f.reached) && !gap.Since.Before(from.At) {
 		f.reached = gap.Since
 	}
 	return route, err
 }
 
 func (f *logFinder) readOwn() (err error) {
-	f.here, err = database.OpenLogs(f.ctx, f.Server)
+	f.here, err = recovery.OpenLogs(f.ctx, f.Server)
 	if err != nil {
 		return err
 	}
@@ -76,7 +77,7 @@ func (f *logFinder) readOthers() error {
 }
 
 // fetch restores those of the logs that are only in the repository.
-func (f *logFinder) fetch(logs []database.BinaryLog) error {
+func (f *logFinder) fetch(logs []recovery.BinaryLog) error {
 	if f.repository == nil {
 		return nil
 	}
@@ -86,7 +87,7 @@ func (f *logFinder) fetch(logs []database.BinaryLog) error {
 
 // explain adds the nearest times that work to an error about missing logs. It returns other errors as they are.
 func (f *logFinder) explain(of *site.Database, err error) error {
-	if _, isGap := errors.AsType[*database.Gap](err); !isGap && !errors.Is(err, database.ErrUnusableDump) {
+	if _, isGap := errors.AsType[*recovery.Gap](err); !isGap && !errors.Is(err, recovery.ErrUnusableDump) {
 		return err
 	}
 	var hints []string
@@ -105,10 +106,10 @@ func (f *logFinder) explain(of *site.Database, err error) error {
 
 // resumesAt returns the first second after a time that follows a snapshot and is in one of the logs, or the zero time.
 // The snapshots are sorted with the newest first.
-func resumesAt(snapshots []snapshot.Snapshot, logs []database.BinaryLog, after time.Time) time.Time {
+func resumesAt(snapshots []snapshot.Snapshot, logs []recovery.BinaryLog, after time.Time) time.Time {
 	for _, s := range slices.Backward(snapshots) {
 		next := s.Time.Truncate(time.Second).Add(time.Second)
-		isInLog := slices.ContainsFunc(logs, func(log database.BinaryLog) bool {
+		isInLog := slices.ContainsFunc(logs, func(log recovery.BinaryLog) bool {
 			return !log.Begin().After(s.Time) && (log.Open || !log.Until.Before(s.Time.Truncate(time.Second)))
 		})
 		if next.After(after) && isInLog {

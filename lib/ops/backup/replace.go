@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"iwx/lib/database"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/queue"
@@ -307,7 +308,7 @@ func (r *Recovery) replaceDatabases(list []*site.Database, dir string) error {
 	for _, of := range list {
 		if dump := dumpIn(dir, of); dump == "" {
 			r.Warnf("database %s is unchanged: the snapshot has no dump of it", of.Name)
-		} else if err := r.loadDatabase(of, database.Request{Dump: dump, Replace: true}); err != nil {
+		} else if err := r.loadDatabase(of, sqldump.Request{Dump: dump, Replace: true}); err != nil {
 			return err
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"iwx/lib/database"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/mail"
 	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/sites"
@@ -112,8 +113,8 @@ func (*lastDumps) Place(context.Context) error { return nil }
 // Load implements sites.Content.
 func (d *lastDumps) Load(ctx context.Context) error {
 	for _, of := range d.change.NewDatabases {
-		if dump := database.DumpOf(of); d.exists(dump) {
-			d.failed = errors.Join(d.failed, d.loadDatabase(of, database.Request{Dump: d.onDisk(dump)}))
+		if dump := sqldump.DumpOf(of); d.exists(dump) {
+			d.failed = errors.Join(d.failed, d.loadDatabase(of, sqldump.Request{Dump: d.onDisk(dump)}))
 		}
 		if err := d.restorePassword(ctx, of); err != nil {
 			return err
@@ -177,7 +178,7 @@ func (r *Recovery) Successor(former *state.FormerSite) (string, error) {
 
 // restoreDump restores the last dump of a site that was purged while its user had other sites.
 func (r *Recovery) restoreDump(s *site.Site) error {
-	if s.Database == "" || r.exists(database.DumpOf(s.OwnDatabase())) {
+	if s.Database == "" || r.exists(sqldump.DumpOf(s.OwnDatabase())) {
 		return nil
 	}
 	err := r.Files(s, dumpNames(s.OwnDatabase())[0], "")

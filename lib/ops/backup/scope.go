@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"iwx/lib/database"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/queue"
 	"iwx/lib/site"
@@ -93,7 +94,7 @@ func (w *swap) restoreModes() error {
 
 // isKept reports whether a path is a dump or the result of an earlier restore, which a rollback leaves in place.
 func isKept(name string) bool {
-	isDump, _ := path.Match(strings.TrimSuffix(database.DumpName, ".sql")+"*.sql", name)
+	isDump, _ := path.Match(strings.TrimSuffix(sqldump.DumpName, ".sql")+"*.sql", name)
 	return isDump || path.Dir(name) == "." && (strings.HasPrefix(name, recoveredPrefix) || strings.HasPrefix(name, replacedPrefix))
 }
 

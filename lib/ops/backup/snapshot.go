@@ -15,6 +15,7 @@ import (
 	"iwx/lib/archive"
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/database"
+	"iwx/lib/database/recovery"
 	"iwx/lib/local"
 	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/setup"
@@ -115,7 +116,7 @@ func saveResult(ctx context.Context, server *local.Server, record state.Snapshot
 
 // dropReceivedLogs removes the relay logs from before a takeover. Without a repository, no dump is left that needs them.
 func dropReceivedLogs(ctx context.Context, server *local.Server) {
-	if logs, _ := database.OpenLogs(ctx, server); logs != nil { // After an error, the next run tries again.
+	if logs, _ := recovery.OpenLogs(ctx, server); logs != nil { // After an error, the next run tries again.
 		_ = logs.DropReceived()
 	}
 }
@@ -214,7 +215,7 @@ func (r *snapshotRun) saveLogs() error {
 	if err != nil || len(databases) == 0 {
 		return err
 	}
-	logs, err := database.OpenLogs(r.ctx, r.Server)
+	logs, err := recovery.OpenLogs(r.ctx, r.Server)
 	if err != nil && r.dumpFailed { // That has been reported, and has the same cause.
 		return nil
 	}

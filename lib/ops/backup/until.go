@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"iwx/lib/database"
+	"iwx/lib/database/recovery"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
@@ -15,14 +17,14 @@ import (
 
 // DatabaseUntil restores the database of a site as it was just before a time: it takes the last dump before then, and
 // replays the binary logs.
-func (r *Recovery) DatabaseUntil(of *site.Database, request database.Request, until time.Time) error {
+func (r *Recovery) DatabaseUntil(of *site.Database, request sqldump.Request, until time.Time) error {
 	until = until.Truncate(time.Second)
 	if until.After(r.Now()) {
 		return fault.Hint(fault.New(fault.Usage, "--until: %s is in the future", timeText(until)), "the time here is %s", r.Now().Local().Format(time.DateTime+" MST"))
 	}
 	server, err := database.Open(r.ctx, r.Server)
 	if err == nil {
-		err = server.CheckReplayable(r.ctx)
+		err = recovery.CheckReplayable(r.ctx, server)
 	}
 	if err != nil {
 		return err
@@ -36,7 +38,7 @@ func (r *Recovery) DatabaseUntil(of *site.Database, request database.Request, un
 	}
 	defer stage.Remove()
 	finder := &logFinder{Recovery: r, dir: stage.Dir, until: until}
-	err = r.withDumpBefore(of, finder, func(dump string, position database.Position, logs []database.BinaryLog) error {
+	err = r.withDumpBefore(of, finder, func(dump string, position sqldump.Position, logs []recovery.BinaryLog) error {
 		if r.DryRun {
 			return r.Printf("would restore database %s from the dump of %s, and replay the binary logs until %s\n", of.Name, timeText(position.At), timeText(until))
 		}
@@ -44,8 +46,8 @@ func (r *Recovery) DatabaseUntil(of *site.Database, request database.Request, un
 			return err
 		}
 		done := r.AnnounceIfSlow("replay the binary logs of database " + of.Name)
-		replay := database.Replay{Dump: dump, Position: position, Until: until, Logs: logs, Dir: stage.Dir, Scratch: "/var/tmp"}
-		replayed, err := server.Replay(r.ctx, of, replay)
+		replay := recovery.Replay{Dump: dump, Position: position, Until: until, Logs: logs, Dir: stage.Dir, Scratch: "/var/tmp"}
+		replayed, err := recovery.Run(r.ctx, server, of, replay)
 		done()
 		if err != nil {
 			return fault.Errorf("database %s is unchanged: %w", of.Name, err)
@@ -79,17 +81,17 @@ func (r *Recovery) checkHolder(of *site.Database, until time.Time) error {
 
 // mayTryEarlier reports whether an earlier dump may work after this error.
 func mayTryEarlier(err error) bool {
-	return errors.Is(err, database.ErrChangedInDump) || errors.Is(err, database.ErrUnusableDump)
+	return errors.Is(err, recovery.ErrChangedInDump) || errors.Is(err, recovery.ErrUnusableDump)
 }
 
 // useDump restores from a dump with its position, and the logs that lead on from there.
-type useDump func(dump string, p database.Position, logs []database.BinaryLog) error
+type useDump func(dump string, p sqldump.Position, logs []recovery.BinaryLog) error
 
 // withDumpBefore calls use with the last dump of a site's database from which the binary logs lead to the finder's time.
 func (r *Recovery) withDumpBefore(of *site.Database, finder *logFinder, use useDump) error {
 	until := finder.until
-	text, _ := os.ReadFile(r.onDisk(database.PositionsFile)) // The snapshots have their own.
-	p, last := database.ParsePositions(text)[of.Name], r.onDisk(database.DumpOf(of))
+	text, _ := os.ReadFile(r.onDisk(sqldump.PositionsFile)) // The snapshots have their own.
+	p, last := sqldump.ParsePositions(text)[of.Name], r.onDisk(sqldump.DumpOf(of))
 	missing := fault.Hint(fault.New(fault.Failed, "database %s has no dump from before %s whose place in the binary logs is known", of.Name, timeText(until)),
 		"restore a dump alone, with --at instead of --until; to list them: iwx-backup list %s --path %s", of.Site.Domain, dumpNames(of)[0])
 	if r.Config.Backup.Repository == "" {
@@ -102,7 +104,7 @@ func (r *Recovery) withDumpBefore(of *site.Database, finder *logFinder, use useD
 			err = use(last, p, logs)
 		}
 		// After a takeover, the position on this server can be older than those in the snapshots, and so lie before a gap.
-		_, isGap := errors.AsType[*database.Gap](err)
+		_, isGap := errors.AsType[*recovery.Gap](err)
 		if !isGap && !mayTryEarlier(err) {
 			return err
 		}
@@ -124,10 +126,10 @@ func (r *Recovery) withDumpBefore(of *site.Database, finder *logFinder, use useD
 		list = list[1:]
 	}
 	for _, from := range list[:min(len(list), enough)] {
-		if text, err = r.repository.ReadFile(r.ctx, from, database.PositionsFile); err != nil {
+		if text, err = r.repository.ReadFile(r.ctx, from, sqldump.PositionsFile); err != nil {
 			return err
 		}
-		p = database.ParsePositions(text)[of.Name]
+		p = sqldump.ParsePositions(text)[of.Name]
 		if p.Log == "" || p.At.After(until) || p.At.Equal(tried) {
 			continue
 		}

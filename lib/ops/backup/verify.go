@@ -12,6 +12,8 @@ import (
 	"unicode/utf8"
 
 	"iwx/lib/database"
+	"iwx/lib/database/recovery"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
@@ -131,7 +133,7 @@ func (v *verifier) run() error {
 	due := map[string]*site.Database{} // by the path of the dump
 	for _, s := range all {
 		if v.results[partOf(s)] != nil {
-			due[database.DumpOf(s)] = s
+			due[sqldump.DumpOf(s)] = s
 		}
 	}
 	sample, dumps, err := v.pick(due)
@@ -192,7 +194,7 @@ func (v *verifier) readData() (err error) {
 
 // binaryLogs returns the paths of the binary logs on this server, from which a repair can heal their stored copies.
 func (v *verifier) binaryLogs() (paths []string) {
-	here, _ := database.OpenLogs(v.ctx, v.Server) // Without MariaDB, the repair still heals the other files.
+	here, _ := recovery.OpenLogs(v.ctx, v.Server) // Without MariaDB, the repair still heals the other files.
 	if here == nil {
 		return nil
 	}
@@ -293,8 +295,8 @@ func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]*site.Databas
 	}
 	defer sandbox.Close()
 	untested := sync.OnceFunc(func() {
-		v.Warnf("%s", database.ErrMySQLDump)
-		v.note(whole, state.VerifiedOK, database.ErrMySQLDump.Error())
+		v.Warnf("%s", sqldump.ErrMySQLDump)
+		v.note(whole, state.VerifiedOK, sqldump.ErrMySQLDump.Error())
 	})
 	for total := len(dumps); len(dumps) > 0; {
 		n, size := 1, dumps[0].Size
@@ -304,8 +306,8 @@ func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]*site.Databas
 		err := v.try(dumps[:n], func(c snapshot.Copy, file string) error {
 			of := due[c.Path]
 			wait.Report(v.ctx, "%d of %d, %s", v.dumps+1, total, of.Site.Domain)
-			err := sandbox.Load(v.ctx, of.Name, file)
-			if errors.Is(err, database.ErrMySQLDump) {
+			err := sqldump.Verify(v.ctx, sandbox, of.Name, file)
+			if errors.Is(err, sqldump.ErrMySQLDump) {
 				untested()
 				return nil
 			}

@@ -14,6 +14,7 @@ import (
 
 	"iwx/lib/archive"
 	"iwx/lib/database"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/dns"
 	"iwx/lib/inventory"
 	"iwx/lib/local"
@@ -241,7 +242,7 @@ func (e *Export) writeDatabases(w *archive.Writer, scratch string) (skipped []st
 			return nil, fault.Hint(fault.New(fault.Failed, "database %s is missing or only partially restored", of.Name), "iwx-backup restore %s", database.Selector(of))
 		}
 		wait.Report(e.ctx, "database %s", of.Name)
-		broken, err := e.databases.DumpTo(e.ctx, of, scratch, content)
+		broken, err := sqldump.DumpTo(e.ctx, e.databases, of, scratch, content)
 		if err == nil {
 			err = w.File(path.Join(archive.DatabasesDir, of.Name+".sql"), scratch)
 		}

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/archive/cpanel"
 	"iwx/lib/archive/reconcile"
 	"iwx/lib/database"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/local"
 	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/sites"
@@ -182,7 +183,7 @@ func (r *run) dropEmptyDumps() (err error) {
 func (r *run) checkDumps() (err error) {
 	for _, d := range r.Databases {
 		if file, missing := os.Open(r.staged(archive.DatabasesDir, d.Name+".sql")); missing == nil {
-			err = errors.Join(err, fault.Wrap(database.Foreign{File: file, Of: d.Name}.Check(r.ctx), "the dump of database %s", d.Name), file.Close())
+			err = errors.Join(err, fault.Wrap(sqldump.Foreign{File: file, Of: d.Name}.Check(r.ctx), "the dump of database %s", d.Name), file.Close())
 		}
 	}
 	return err
@@ -339,11 +340,11 @@ func (r *run) loadDatabase(ctx context.Context, server *database.Server, of *sit
 	}
 	defer file.Close()
 	defer r.server.AnnounceIfSlow("load database " + of.Name)()
-	kept, err := server.Load(ctx, of, database.Foreign{File: file, Of: name, Replace: true, Collation: collation, Warnf: r.Skip}, r.server.Now())
+	kept, err := sqldump.Load(ctx, server, of, sqldump.Foreign{File: file, Of: name, Replace: true, Collation: collation, Warnf: r.Skip}, r.server.Now())
 	if err != nil || slices.Contains(database.Names(r.change.NewDatabases), of.Name) {
 		return err
 	}
-	r.undo = append(r.undo, func(ctx context.Context) error { return server.Revert(ctx, of, kept) })
+	r.undo = append(r.undo, func(ctx context.Context) error { return sqldump.Revert(ctx, server, of, kept) })
 	if kept.File != "" {
 		r.result.Notes = append(r.result.Notes, fmt.Sprintf("the previous state of database %s is in %s", of.Name, kept.File))
 	}

@@ -9,7 +9,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/local/teardown"
@@ -126,7 +126,7 @@ func (here *Host) reset(notify bool) error {
 	}
 	if here.Identity != nil && here.IsManager() && here.CheckFence(here.Ctx) == nil {
 		// A manager that has been waiting since its boot is still read-only. A restart of MariaDB ends that too.
-		_ = database.ReplicaOf(here.Server).Lead(here.Ctx, false)
+		_ = replication.ReplicaOf(here.Server).Lead(here.Ctx, false)
 	}
 	held := 0
 	if here.Identity != nil {

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"iwx/lib/database"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
@@ -120,7 +121,7 @@ func (ch *Change) makeDatabases(ctx context.Context) error {
 		}
 	}
 	for _, of := range ch.NewDatabases {
-		formerDump, err := d.server.Keep(of)
+		formerDump, err := sqldump.Keep(d.server, of)
 		var userFiles []string
 		if err == nil {
 			userFiles, err = d.server.Create(ctx, of)
@@ -245,12 +246,12 @@ func (e *Editor) dropDatabases(ctx context.Context, rows []state.SiteRow, users 
 
 // dropDatabase drops a database and removes its login. It leaves a last dump, or with purge none.
 func (e *Editor) dropDatabase(ctx context.Context, server *database.Server, content *database.Content, of *site.Database, purge bool) error {
-	_ = os.Remove(filepath.Join("/", e.Root, database.EmptyDumpOf(of))) // there may be none
+	_ = os.Remove(filepath.Join("/", e.Root, sqldump.EmptyDumpOf(of))) // there may be none
 	if purge {
-		_ = os.Remove(filepath.Join("/", e.Root, database.DumpOf(of))) // there may be none
+		_ = os.Remove(filepath.Join("/", e.Root, sqldump.DumpOf(of))) // there may be none
 	} else {
 		done := e.AnnounceIfSlow("dump database " + of.Name)
-		broken, err := server.Dump(ctx, of, content)
+		broken, err := sqldump.Dump(ctx, server, of, content)
 		done()
 		if WarnBroken(e.applier.warnf, of.Name, broken); err != nil {
 			return err
@@ -310,7 +311,7 @@ func OpenDump(server *local.Server, of *site.Database, name string) (*os.File, e
 	return account.Homes{Root: server.Root}.OpenFile(of.Site, file)
 }
 
-// FindOriginal returns the database of a site's user that has name among its database.Copies, or nil.
+// FindOriginal returns the database of a site's user that has name among its sqldump.Copies, or nil.
 func FindOriginal(ctx context.Context, server *local.Server, domain, name string) (*site.Database, error) {
 	row, err := Find(ctx, server, domain)
 	if err != nil || site.CheckDatabaseName(name) == nil { // The names of copies are reserved.
@@ -321,7 +322,7 @@ func FindOriginal(ctx context.Context, server *local.Server, domain, name string
 		return nil, err
 	}
 	all := site.AllDatabases(list)
-	copies, err := database.Copies(ctx, server, all)
+	copies, err := sqldump.Copies(ctx, server, all)
 	for _, of := range all {
 		if slices.Contains(copies[of.Name], name) {
 			return of, err

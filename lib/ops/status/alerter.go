@@ -12,6 +12,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/condition"
 	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/ops/node/maintenance"
@@ -150,7 +151,7 @@ func (a *Alerter) send(ctx context.Context, way alert.Channel, memory *alert.Mem
 // ManagerAlerter reports the problems that the status pages show. It pauses during a switchover, which stops services
 // on purpose.
 func ManagerAlerter(s *local.Server, log *slog.Logger, members func() []cluster.Registration, switching func() bool) *Alerter {
-	var watch database.Watch
+	var watch replication.Watch
 	return &Alerter{
 		Server: s, Log: log, Paused: switching, Spec: func() alert.Spec { return alert.Spec(s.LatestConfig().Alert) },
 		Find: func(ctx context.Context) (*alert.Situation, error) { return managerSituation(ctx, s, members, &watch) },
@@ -165,7 +166,7 @@ func SitesAreUp(ctx context.Context, s *local.Server) bool {
 }
 
 // managerSituation returns the conditions that the manager sends alerts for, and the facts that give them their meaning.
-func managerSituation(ctx context.Context, s *local.Server, members func() []cluster.Registration, watch *database.Watch) (*alert.Situation, error) {
+func managerSituation(ctx context.Context, s *local.Server, members func() []cluster.Registration, watch *replication.Watch) (*alert.Situation, error) {
 	_, list, err := Conditions(ctx, s.Latest())
 	if err != nil {
 		return nil, err

@@ -18,6 +18,7 @@ import (
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/status"
@@ -65,7 +66,7 @@ func CheckReplicaFit(ctx context.Context, s *local.Server, spec standby.Spec, ru
 	if age := min(wait.Between(mirror.Replica, seen, now), wait.Between(mirror.Received, seen, now)); mirror.Replica.IsZero() || cluster.MirrorIsOld(age, mirror.Interval(spec.Interval)) {
 		return fault.Hint(fault.New(fault.Failed, "the database replica is not up to date"), "on the manager: iwx-node show %s", s.Identity.Name)
 	}
-	return database.ReplicaOf(s).Intact(ctx, running)
+	return replication.ReplicaOf(s).Intact(ctx, running)
 }
 
 // CheckFit fails unless the standby s has the mirror and backup to replace the manager without --force. seen is the
@@ -132,7 +133,7 @@ func RunFailover(here *setup.Host) error {
 	verdict, lines := "failover done", slices.DeleteFunc(said.lines, func(line string) bool { return strings.HasPrefix(line, "phase ") })
 	if err != nil {
 		verdict, lines = "failover incomplete", append(lines, "error: "+fault.Message(err), "next: fix the cause, then on "+here.Identity.Name+": iwx-standby promote")
-	} else if used, _ := database.OnManager(here.Ctx, here.Server); used {
+	} else if used, _ := replication.OnManager(here.Ctx, here.Server); used {
 		if err := database.CheckWritable(here.Ctx, here.Server); err != nil {
 			verdict, lines = "failover incomplete", append(lines, "error: "+fault.Message(err), "next: "+fault.HintOf(err))
 		}

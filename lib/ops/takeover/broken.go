@@ -7,7 +7,7 @@ import (
 
 	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/local"
 	"iwx/lib/site/job"
 	"iwx/lib/sys/fault"
@@ -36,7 +36,7 @@ func CheckSuccessor(ctx context.Context, s *local.Server, spec standby.Spec, end
 	if err != nil || !mirror.Databases {
 		return err
 	}
-	if err = database.ReplicaOf(s).HasAll(ctx, end, limit); fault.HintOf(err) == "" {
+	if err = replication.ReplicaOf(s).HasAll(ctx, end, limit); fault.HintOf(err) == "" {
 		return fault.Hint(err, acceptLoss)
 	}
 	return err
@@ -135,7 +135,7 @@ func (p *promotion) checkAsIfLost() error {
 		return nil
 	}
 	health := p.known.Health
-	return database.ReplicaOf(p.Server).Intact(p.Ctx, health.Writes.Commits && !health.Sealed)
+	return replication.ReplicaOf(p.Server).Intact(p.Ctx, health.Writes.Commits && !health.Sealed)
 }
 
 // compareWithLog fails if the replica lacks commits that are in the manager's binary log. With Force, it only warns.
@@ -143,10 +143,10 @@ func (p *promotion) compareWithLog() error {
 	defer p.AnnounceIfSlow("wait for the database replica to catch up")()
 	spec := p.known.Spec
 	spec.Directory, _ = filepath.Rel(filepath.Join("/", p.Root), spec.Directory)
-	err := CheckSuccessor(p.Ctx, p.Server, spec, p.known.Health.Log, database.CatchUp)
+	err := CheckSuccessor(p.Ctx, p.Server, spec, p.known.Health.Log, replication.CatchUp)
 	final := p.known.Health.Sealed || !p.known.Health.Serving
 	if err == nil && p.known.Mirror.Databases && !final { // Another disk may be the broken one, so commits continue until the fence.
-		err = database.ReplicaOf(p.Server).Intact(p.Ctx, true)
+		err = replication.ReplicaOf(p.Server).Intact(p.Ctx, true)
 	}
 	switch {
 	case err == nil && p.known.Mirror.Databases && final && !p.known.DryRun:
@@ -164,7 +164,7 @@ func (p *promotion) compareWithLog() error {
 
 // noteInterrupted says so if the replica lacks transactions that were committing when MariaDB failed.
 func (p *promotion) noteInterrupted(end failover.LogEnd) {
-	if database.ReplicaOf(p.Server).Lacks(p.Ctx, end) {
+	if replication.ReplicaOf(p.Server).Lacks(p.Ctx, end) {
 		p.Notef("the failure has interrupted the last commits, up to GTID %s; they are left out", end.Position)
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/failover"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/site/job"
@@ -31,7 +31,7 @@ type Monitor struct {
 	Wanted    time.Duration // when the standby last said that it is taking over, by job.Clock; 0 if it is not
 
 	server    *local.Server
-	db        *database.Replica
+	db        *replication.Replica
 	writer    testWriter
 	logReader *logReader
 }
@@ -43,7 +43,7 @@ func monitorFile(s *local.Server) string { return filepath.Join(s.Run, "failover
 
 // OpenMonitor returns a monitor that continues where the previous daemon has stopped.
 func OpenMonitor(s *local.Server) *Monitor {
-	m := &Monitor{server: s, db: database.ReplicaOf(s)}
+	m := &Monitor{server: s, db: replication.ReplicaOf(s)}
 	_ = atomicfile.ReadJSON(monitorFile(s), m) // There is none after a boot.
 	return m
 }
@@ -166,14 +166,14 @@ func (m *Monitor) examine(ctx context.Context) (v failover.Vitals) {
 // logReader reads the end of the binary log in the background.
 type logReader struct {
 	slowTask
-	db  *database.Replica
+	db  *replication.Replica
 	end failover.LogEnd
 }
 
 // readLogEnd returns the end of the binary log. It does not wait long for a disk that is failing.
 func (m *Monitor) readLogEnd(ctx context.Context, diskFails bool) failover.LogEnd {
 	if m.logReader == nil {
-		m.logReader = &logReader{db: database.ReplicaOf(m.server)}
+		m.logReader = &logReader{db: replication.ReplicaOf(m.server)}
 	}
 	reader := m.logReader
 	reader.start(func() error {

@@ -24,6 +24,7 @@ import (
 	"iwx/lib/converge/firewall"
 	"iwx/lib/converge/storage"
 	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/desired"
 	"iwx/lib/desired/zonestate"
 	"iwx/lib/lb"
@@ -309,7 +310,7 @@ func FindUses(ctx context.Context, s *local.Server, c *desired.Cluster) (u Uses,
 			u.Needs = append(u.Needs, n.name)
 		}
 	}
-	if used, _ := database.OnManager(ctx, s); used {
+	if used, _ := replication.OnManager(ctx, s); used {
 		u.MariaDB = readBehaviour(ctx, s)
 	}
 	if u.Stationary, err = findStationary(ctx, s, c); err != nil {
@@ -360,7 +361,7 @@ func FindLacks(ctx context.Context, s *local.Server, u *Uses) (list []cluster.La
 
 // readBehaviour returns nothing for a MariaDB that does not answer, which the check of the replica reports.
 func readBehaviour(ctx context.Context, s *local.Server) database.Behaviour {
-	if database.ReplicaOf(s).Examine(ctx).Silent { // The mirror and a promotion would wait for it.
+	if replication.ReplicaOf(s).Examine(ctx).Silent { // The mirror and a promotion would wait for it.
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkLimit)

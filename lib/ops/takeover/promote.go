@@ -22,7 +22,7 @@ import (
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/standby/mailcopy"
 	"iwx/lib/cluster/standby/stranded"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
@@ -77,11 +77,11 @@ type promotion struct {
 	announced bool     // see announce
 	stopped   bool     // the daemon is stopped, and must be started again after an error
 	client    *api.Client
-	recipient string            // the public half of key
-	handover  *standby.Handover // the old manager keeps its addresses until this is closed
-	replica   bool              // the replica is known to have all of the manager's commits
-	primary   *database.Primary // as of the last awaitReplica
-	lag       time.Duration     // how long that waited for the replica, not counting a busy manager's time to answer
+	recipient string               // the public half of key
+	handover  *standby.Handover    // the old manager keeps its addresses until this is closed
+	replica   bool                 // the replica is known to have all of the manager's commits
+	primary   *replication.Primary // as of the last awaitReplica
+	lag       time.Duration        // how long that waited for the replica, not counting a busy manager's time to answer
 	databases *databases
 }
 

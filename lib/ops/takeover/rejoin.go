@@ -21,7 +21,7 @@ import (
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/standby/stranded"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/setup"
@@ -139,7 +139,7 @@ func (r *rejoining) loadPlan(file string) error {
 
 // describe prints the result of a dry run.
 func (r *rejoining) describe() error {
-	if r.plan.Databases && database.ReplicaOf(r.Server).IsBroken(r.Ctx) {
+	if r.plan.Databases && replication.ReplicaOf(r.Server).IsBroken(r.Ctx) {
 		r.Warnf("MariaDB is not responding, and rejoin fails unless it starts; see journalctl -u mariadb")
 	}
 	for _, share := range r.plan.Disks {
@@ -201,7 +201,7 @@ func (r *rejoining) makePlan() error {
 	dir := mirrorDir(r.Server)
 	r.plan = rejoinPlan{Name: r.Identity.Name, Address: r.Address, Token: token.Text(), Shares: append(ownShares(&r.Config), mailserver.Mailboxes),
 		Reserve:    atomicfile.Exists(r.Paths.Reserve),
-		HandedOver: successor.HandedOver && !database.ReplicaOf(r.Server).WasKilled(),
+		HandedOver: successor.HandedOver && !replication.ReplicaOf(r.Server).WasKilled(),
 		Aside:      filepath.Join(dir, "replaced", r.Now().UTC().Format("20060102T150405Z")+"-rejoin")}
 	for _, share := range r.plan.Shares {
 		if m := r.remountOf(share); sameFile(m.from, m.to) {
@@ -218,7 +218,7 @@ func (r *rejoining) makePlan() error {
 	if r.plan.Carried, err = r.readCarried(); err != nil {
 		return err
 	}
-	r.plan.Databases, err = database.OnManager(r.Ctx, r.Server)
+	r.plan.Databases, err = replication.OnManager(r.Ctx, r.Server)
 	return err
 }
 
@@ -266,9 +266,9 @@ func (r *rejoining) resign() error {
 	}
 	if dir := filepath.Join(r.plan.Aside, "databases"); r.plan.Databases {
 		done := r.AnnounceIfSlow("dump this server's databases")
-		database.ReplicaOf(r.Server).Revive(r.Ctx, true) // no daemon does that on a replaced manager
-		err := database.ReplicaOf(r.Server).Retire(r.Ctx, dir)
-		if done(); err != nil && database.ReplicaOf(r.Server).IsBroken(r.Ctx) {
+		replication.ReplicaOf(r.Server).Revive(r.Ctx, true) // no daemon does that on a replaced manager
+		err := replication.ReplicaOf(r.Server).Retire(r.Ctx, dir)
+		if done(); err != nil && replication.ReplicaOf(r.Server).IsBroken(r.Ctx) {
 			return fault.Hint(err, "repair it (see journalctl -u mariadb), or move its data directory aside and run: mariadb-install-db --user=mysql\nthen: systemctl restart mariadb")
 		} else if err != nil {
 			return err
@@ -289,7 +289,7 @@ func (r *rejoining) resign() error {
 	}
 	r.Forget()
 	if r.plan.Databases { // the reset has removed the option file
-		return database.ReplicaOf(&server).Hold()
+		return replication.ReplicaOf(&server).Hold()
 	}
 	return nil
 }
@@ -352,7 +352,7 @@ func (r *rejoining) join() error {
 
 // offerDatabases saves the first copy of the databases after a switchover.
 func (r *rejoining) offerDatabases() error {
-	return database.ReplicaOf(r.Server).SetHandedOver(r.plan.HandedOver)
+	return replication.ReplicaOf(r.Server).SetHandedOver(r.plan.HandedOver)
 }
 
 func (r *rejoining) remountOf(share string) remount {

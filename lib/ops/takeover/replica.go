@@ -16,6 +16,8 @@ import (
 	"iwx/lib/cluster/standby"
 	"iwx/lib/condition"
 	"iwx/lib/database"
+	"iwx/lib/database/replication"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/status"
@@ -34,7 +36,7 @@ import (
 func (p *promotion) awaitReplica(managerStopped bool) (hasReplica bool, err error) {
 	defer p.AnnounceIfSlow("wait for the database replica to catch up")()
 	asked := p.Now()
-	primary, err := database.AskPrimary(p.open)
+	primary, err := replication.AskPrimary(p.open)
 	if primary == nil {
 		return false, err
 	}
@@ -43,7 +45,7 @@ func (p *promotion) awaitReplica(managerStopped bool) (hasReplica bool, err erro
 	}
 	p.primary = primary
 	took := wait.Stopwatch()
-	current, err := database.ReplicaOf(p.Server).Check(p.Ctx, primary, database.CatchUp)
+	current, err := replication.ReplicaOf(p.Server).Check(p.Ctx, primary, replication.CatchUp)
 	p.lag = took()
 	if !current {
 		return false, err
@@ -85,12 +87,12 @@ func RebuildReplica(here *setup.Host) error {
 	if err := p.holdMirror(); err != nil {
 		return err
 	}
-	primary, err := database.AskPrimary(p.open)
+	primary, err := replication.AskPrimary(p.open)
 	if primary == nil {
 		return cmp.Or(err, fault.Hint(fault.New(fault.Failed, "there is no replica, because the sites' databases are not on the manager"), "see iwx-database(7)"))
 	}
 	defer p.AnnounceIfSlow("copy the databases")()
-	status, err := KeepReplica(p.Ctx, p.Server, p.known.Spec.Directory, primary, database.KeepOptions{Rebuild: true, Limit: database.CatchUp, Now: p.Now(), Notef: p.Notef})
+	status, err := KeepReplica(p.Ctx, p.Server, p.known.Spec.Directory, primary, replication.KeepOptions{Rebuild: true, Limit: replication.CatchUp, Now: p.Now(), Notef: p.Notef})
 	if err != nil {
 		return err
 	} else if status.Error != "" {
@@ -100,9 +102,9 @@ func RebuildReplica(here *setup.Host) error {
 	return nil
 }
 
-// KeepReplica calls database.Replica.Keep, and saves in the state of the mirror in dir how current the replica is. The
+// KeepReplica calls replication.Replica.Keep, and saves in the state of the mirror in dir how current the replica is. The
 // replica's own errors are in the status, which is nil if primary is. The caller holds the lock of the mirror.
-func KeepReplica(ctx context.Context, s *local.Server, dir string, primary *database.Primary, o database.KeepOptions) (*cluster.ReplicaStatus, error) {
+func KeepReplica(ctx context.Context, s *local.Server, dir string, primary *replication.Primary, o replication.KeepOptions) (*cluster.ReplicaStatus, error) {
 	state, err := standby.ReadState(dir)
 	if err != nil {
 		return nil, err
@@ -119,7 +121,7 @@ func KeepReplica(ctx context.Context, s *local.Server, dir string, primary *data
 		state.Replica = time.Time{}
 		return state.Write(dir)
 	}
-	replica, status := database.ReplicaOf(s), &cluster.ReplicaStatus{}
+	replica, status := replication.ReplicaOf(s), &cluster.ReplicaStatus{}
 	current, err := replica.Keep(ctx, primary, &o)
 	if current {
 		state.Replica = o.Now
@@ -211,7 +213,7 @@ func (p *promotion) beginReplica() {
 	}
 	wasReplica, force := false, p.known.Force
 	done := p.inBackground(func(ctx context.Context) (err error) {
-		wasReplica, err = lockReplica(ctx, p.Server, func(r *database.Replica) (bool, error) { return r.Promote(ctx, force) })
+		wasReplica, err = lockReplica(ctx, p.Server, func(r *replication.Replica) (bool, error) { return r.Promote(ctx, force) })
 		return err
 	})
 	p.promoted = sync.OnceValues(func() (bool, error) {
@@ -236,20 +238,20 @@ func (p *promotion) makePrimary() *databases {
 		d.failed = fault.Hint(err, "iwx-queued makes it the primary once it has caught up\nto continue without the unapplied changes: iwx-standby promote --force")
 	case wasReplica:
 		d.failed = fault.Hint(err, "fix the cause, then: iwx-standby promote\nto continue without the unapplied changes: iwx-standby promote --force")
-	case err != nil && (!d.current.IsZero() || database.ReplicaOf(p.Server).Held()):
+	case err != nil && (!d.current.IsZero() || replication.ReplicaOf(p.Server).Held()):
 		d.failed = fault.Hint(err, "%s\nthen: iwx-standby promote", fault.HintOf(err))
 	}
 	return d
 }
 
 // lockReplica keeps a promotion and the daemon from promoting the replica at the same time.
-func lockReplica(ctx context.Context, s *local.Server, promote func(*database.Replica) (bool, error)) (wasReplica bool, err error) {
+func lockReplica(ctx context.Context, s *local.Server, promote func(*replication.Replica) (bool, error)) (wasReplica bool, err error) {
 	lock, err := awaitMirrorLock(ctx, mirrorDir(s))
 	if err != nil {
 		return false, err
 	}
 	defer lock.Close()
-	return promote(database.ReplicaOf(s))
+	return promote(replication.ReplicaOf(s))
 }
 
 // FinishReplica promotes the replica that a takeover has left on the manager s. It fails until that has caught up.
@@ -257,10 +259,10 @@ func FinishReplica(ctx context.Context, s *local.Server) (wasReplica bool, err e
 	if taken, err := s.Store.Takeover(ctx); err != nil || taken == nil || taken.Node == "" {
 		return false, err
 	}
-	if used, err := database.OnManager(ctx, s); !used {
+	if used, err := replication.OnManager(ctx, s); !used {
 		return false, err
 	}
-	return lockReplica(ctx, s, func(r *database.Replica) (bool, error) { return r.FinishPromotion(ctx) })
+	return lockReplica(ctx, s, func(r *replication.Replica) (bool, error) { return r.FinishPromotion(ctx) })
 }
 
 // promoteReplica gives the sites their databases. finish reports any problem.
@@ -273,7 +275,7 @@ func (p *promotion) promoteReplica() error {
 
 // promoteLateReplica promotes a replica that could not be promoted with this server.
 func (p *promotion) promoteLateReplica() error {
-	if exists, _ := database.ReplicaOf(p.Server).Exists(p.Ctx); !exists { // most managers have none, or no MariaDB
+	if exists, _ := replication.ReplicaOf(p.Server).Exists(p.Ctx); !exists { // most managers have none, or no MariaDB
 		return nil
 	}
 	return p.makePrimary().failed
@@ -285,19 +287,19 @@ func (p *promotion) promoteLateReplica() error {
 func (d *databases) keepLaterDumps() {
 	sites := slices.DeleteFunc(d.sites(), func(s *site.Database) bool {
 		_, seen := d.later[s.Name]
-		dump, err := os.Stat(filepath.Join("/", d.Root, database.DumpOf(s)))
+		dump, err := os.Stat(filepath.Join("/", d.Root, sqldump.DumpOf(s)))
 		return seen || err != nil || !wait.FileOlder(d.current, dump.ModTime())
 	})
 	if len(sites) == 0 {
 		return
 	}
-	content, err := database.ReplicaOf(d.Server).Content(d.Ctx)
+	content, err := replication.ReplicaOf(d.Server).Content(d.Ctx)
 	for _, s := range sites {
 		d.later[s.Name] = d.later[s.Name] || (err == nil && content.Has(s.Name)) || d.failed != nil
 		if !d.later[s.Name] {
 			continue
 		}
-		if _, err := database.KeepDump(d.Root, s); err != nil {
+		if _, err := sqldump.KeepDump(d.Root, s); err != nil {
 			d.Warnf("the next dump of database %s will overwrite the old manager's last one: %s", s.Name, fault.Message(err))
 		}
 	}
@@ -320,7 +322,7 @@ func (d *databases) report() {
 			"; a copy of the dump, with its time in the name, is kept in the site's directory")
 	}
 	if d.failed != nil {
-		if exists, err := database.ReplicaOf(d.Server).Exists(d.Ctx); !exists && err == nil {
+		if exists, err := replication.ReplicaOf(d.Server).Exists(d.Ctx); !exists && err == nil {
 			d.failed = nil // the daemon has promoted it meanwhile
 		}
 	}
@@ -342,7 +344,7 @@ func (d *databases) reportDatabases(sites []*site.Database) {
 		return
 	}
 	_, content, err := database.Inspect(d.Ctx, d.Server)
-	lost := database.Lost(d.Root, sites, content)
+	lost := sqldump.Lost(d.Root, sites, content)
 	if len(lost) == 0 {
 		return
 	}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster/statebackup"
-	"iwx/lib/database"
+	"iwx/lib/database/recovery"
 	"iwx/lib/ops/setup"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/atomicfile"
@@ -101,7 +101,7 @@ func (r *rejoining) saveBinaryLogs() error {
 	}
 	ctx, cancel := context.WithTimeout(r.Ctx, saveLogsLimit)
 	defer cancel()
-	logs, err := database.OpenLogs(ctx, r.Server)
+	logs, err := recovery.OpenLogs(ctx, r.Server)
 	if logs == nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 	"net/netip"
 
 	"iwx/lib/cluster/preflight"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/setup"
@@ -162,7 +162,7 @@ func (r *restore) startUnits() error {
 
 // finish starts the services, serves the sites whose files are here, and prints what to do next.
 func (r *restore) finish() error {
-	if _, err := database.SetReadOnly(r.Ctx, r.Server, false); err != nil { // it is read-only if this server was replaced before
+	if _, err := replication.SetReadOnly(r.Ctx, r.Server, false); err != nil { // it is read-only if this server was replaced before
 		r.Warnf("cannot check that the sites can write to their databases: %s", fault.Message(err))
 	}
 	if err := r.startUnits(); err != nil {

@@ -11,7 +11,7 @@ import (
 
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/statebackup"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
@@ -77,11 +77,11 @@ func (p *promotion) offerFailover() {
 	open := func(share string) (io.ReadWriteCloser, error) {
 		return p.client.Express(p.Ctx, p.recipient, share, false)
 	}
-	primary, _ := database.AskPrimary(open)
+	primary, _ := replication.AskPrimary(open)
 	if primary == nil && wait.Sleep(p.Ctx, time.Second) == nil { // The daemon may have used the same challenge.
-		primary, _ = database.AskPrimary(open)
+		primary, _ = replication.AskPrimary(open)
 	}
-	if primary == nil || primary.Broken == nil || database.ReplicaOf(p.Server).HasAll(p.Ctx, *primary.Broken, 0) != nil {
+	if primary == nil || primary.Broken == nil || replication.ReplicaOf(p.Server).HasAll(p.Ctx, *primary.Broken, 0) != nil {
 		return
 	}
 	p.Notef("the manager's MariaDB is down and the replica has all its commits, but files are still being copied")

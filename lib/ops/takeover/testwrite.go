@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/cluster/failover"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/local"
 	"iwx/lib/site/job"
 	"iwx/lib/sys/fault"
@@ -114,7 +114,7 @@ func noteResult(v *failover.Vitals, place string, err error) {
 	if place == databaseTest {
 		target = "the manager's MariaDB"
 		v.Writes.Commits = err == nil
-		v.Busy = errors.Is(err, database.ErrNotTested)
+		v.Busy = errors.Is(err, replication.ErrNotTested)
 	}
 	switch {
 	case err == nil:
@@ -186,7 +186,7 @@ func writeBlock(dir string) error {
 
 // vitalDirectories returns the directories of the state, MariaDB and the shares, in that order.
 func vitalDirectories(s *local.Server, shares []string) []string {
-	dirs := lists.AppendNew([]string{s.Lib}, database.ReplicaOf(s).Directories()...)
+	dirs := lists.AppendNew([]string{s.Lib}, replication.ReplicaOf(s).Directories()...)
 	for _, share := range shares {
 		dirs = lists.AppendNew(dirs, filepath.Join("/", s.Root, share))
 	}

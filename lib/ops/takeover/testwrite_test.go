@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"iwx/lib/cluster/failover"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/sys/testenv"
 )
 
@@ -28,7 +28,7 @@ func TestTestWriter(t *testing.T) {
 		}
 		return v.Writes == failover.Writes{Failure: "a test write to the manager's MariaDB hangs"}
 	})
-	results <- fmt.Errorf("%w: locked", database.ErrNotTested)
+	results <- fmt.Errorf("%w: locked", replication.ErrNotTested)
 	testenv.Until(t, "the commit is turned away", func() bool {
 		v := check()
 		return v.Busy && strings.HasSuffix(v.Writes.Failure, "locked)")

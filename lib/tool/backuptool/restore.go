@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"iwx/lib/cli"
-	"iwx/lib/database"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/ops/backup"
@@ -139,9 +139,9 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 		if until, err = input.Moment(v.Until, c.Now().Local()); err != nil {
 			return fault.New(fault.Usage, "--until: %w", err)
 		}
-		err = r.DatabaseUntil(of, database.Request{Tables: v.Table, Replace: v.Replace}, until)
+		err = r.DatabaseUntil(of, sqldump.Request{Tables: v.Table, Replace: v.Replace}, until)
 	case v.isDatabase():
-		err = r.Database(of, database.Request{Dump: v.Dump, Tables: v.Table, Replace: v.Replace})
+		err = r.Database(of, sqldump.Request{Dump: v.Dump, Tables: v.Table, Replace: v.Replace})
 	case v.Replace:
 		err = r.Replace(s, v.Path)
 	default:

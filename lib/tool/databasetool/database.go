@@ -7,6 +7,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/database"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
@@ -35,7 +36,7 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 		list = slices.DeleteFunc(list, func(of *site.Database) bool { return of.Site.UID != row.UID })
 	}
 	slices.SortFunc(list, func(a, b *site.Database) int { return strings.Compare(a.Name, b.Name) })
-	copies, err := database.Copies(c, server, list)
+	copies, err := sqldump.Copies(c, server, list)
 	if err != nil {
 		c.Warnf("the copies from restores are not listed: %s", fault.Message(err))
 	}
@@ -95,7 +96,7 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 		if err := c.Confirm(v.Yes.Yes, "drop %s, a copy of database %s, without dumping it?", v.Name, of.Name); err != nil {
 			return err
 		}
-		if err = database.DropCopy(c, server, of, v.Name); err == nil {
+		if err = sqldump.DropCopy(c, server, of, v.Name); err == nil {
 			c.Notef("deleted %s, a copy of database %s", v.Name, of.Name)
 		}
 		return err
@@ -137,7 +138,7 @@ func (v *loadVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	done := c.AnnounceIfSlow("load " + v.File)
-	kept, err := databases.Load(c, of, database.Foreign{File: file, Replace: v.Replace, Warnf: c.Warnf}, c.Now())
+	kept, err := sqldump.Load(c, databases, of, sqldump.Foreign{File: file, Replace: v.Replace, Warnf: c.Warnf}, c.Now())
 	if done(); err != nil {
 		return fault.Errorf("%s: %w", v.File, err)
 	}

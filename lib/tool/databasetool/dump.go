@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/database"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
 	"iwx/lib/snapshot"
@@ -48,11 +49,11 @@ func (v *dumpVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	defer stage.Remove()
-	broken, err := databases.DumpTo(c, of, filepath.Join(stage.Dir, database.DumpName), content)
+	broken, err := sqldump.DumpTo(c, databases, of, filepath.Join(stage.Dir, sqldump.DumpName), content)
 	if err != nil {
 		return err
 	}
-	file, err := os.Open(filepath.Join(stage.Dir, database.DumpName))
+	file, err := os.Open(filepath.Join(stage.Dir, sqldump.DumpName))
 	if err != nil {
 		return err
 	}

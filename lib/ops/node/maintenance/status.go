@@ -11,7 +11,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/condition"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/sys/atomicfile"
@@ -115,7 +115,7 @@ func Conditions(ctx context.Context, s *local.Server, nodes []nodestatus.Row) (l
 		list = append(list, condition.Condition{Kind: kind, State: state, Detail: detail, Advice: true})
 	}
 	if by := readFindings(s.Paths).Automatic; by != "" && s.Config.Database.Server != "" {
-		if here, _ := database.OnManager(ctx, s); here || s.Config.Database.Login == "" { // Only a local server needs no login.
+		if here, _ := replication.OnManager(ctx, s); here || s.Config.Database.Login == "" { // Only a local server needs no login.
 			note(condition.KindUpgrade, "automatic", by+" would restart the manager's database while sites use it; see PATCH DAY in iwx-install(7)")
 		}
 	}

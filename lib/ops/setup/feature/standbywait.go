@@ -9,7 +9,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -23,7 +23,7 @@ const lasting = 45 * time.Second
 // what it was still waiting for at the limit, or else the lacks that a takeover can do without. It fails for a problem
 // that needs an administrator.
 func AwaitStandby(ctx context.Context, s *local.Server, name string, limit time.Duration) (waits string, lacks []cluster.Lack, err error) {
-	databases, _ := database.OnManager(ctx, s)
+	databases, _ := replication.OnManager(ctx, s)
 	took, idle := wait.Stopwatch(), wait.Stopwatch()
 	var failure copyFailure
 	err = wait.Until(ctx, wait.Every(250*time.Millisecond), func() (bool, error) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"iwx/lib/database"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/ops/sites"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
@@ -45,7 +46,7 @@ func (p *Plan) checkLogin(of *site.Database) error {
 	if err != nil {
 		return err
 	}
-	if !content.Exists(of.Name) && len(database.Lost(p.editor.Root, []*site.Database{of}, content)) > 0 {
+	if !content.Exists(of.Name) && len(sqldump.Lost(p.editor.Root, []*site.Database{of}, content)) > 0 {
 		return fault.Hint(fault.New(fault.Failed, "%s has lost database %s of site %s", server, of.Name, of.Site.Domain), "restore its last dump: iwx-backup restore %s", database.Selector(of))
 	}
 	p.login = &login{server: server, content: content}

@@ -10,7 +10,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/api"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
@@ -133,8 +133,8 @@ func (l *Lookout) noPredecessorLeft(ctx context.Context) (bool, error) {
 // error with which the daemon ends; systemd starts it again only if the profile is not taken back.
 func (r *Role) GiveUp(ctx context.Context, successor *cluster.Successor) error {
 	defer r.releaseClients(ctx)
-	if used, _ := database.OnManager(ctx, r.Server.Latest()); used {
-		_ = daemon.Try(ctx, r.Log, "MariaDB would restart writable", func(context.Context) error { return database.ReplicaOf(r.Server).Hold() })
+	if used, _ := replication.OnManager(ctx, r.Server.Latest()); used {
+		_ = daemon.Try(ctx, r.Log, "MariaDB would restart writable", func(context.Context) error { return replication.ReplicaOf(r.Server).Hold() })
 	}
 	r.stopWrites(ctx)
 	setup.HoldMail(ctx, r.Server.Root, r.Log)

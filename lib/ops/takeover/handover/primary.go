@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/ops/takeover"
@@ -23,13 +23,13 @@ func (r *Role) stopWrites(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		done, err := database.SetReadOnly(ctx, here, true)
+		done, err := replication.SetReadOnly(ctx, here, true)
 		if done {
 			r.Log.Info("MariaDB is read-only")
 		}
 		return err
 	})
-	if errors.Is(err, database.ErrLongWrite) {
+	if errors.Is(err, replication.ErrLongWrite) {
 		return err
 	}
 	return nil
@@ -41,8 +41,8 @@ func (r *Role) stopDatabase(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if used, _ := database.OnManager(ctx, here); used && database.ReplicaOf(here).IsBroken(ctx) {
-		return database.ReplicaOf(here).Seal(ctx, false)
+	if used, _ := replication.OnManager(ctx, here); used && replication.ReplicaOf(here).IsBroken(ctx) {
+		return replication.ReplicaOf(here).Seal(ctx, false)
 	}
 	return r.stopWrites(ctx)
 }
@@ -54,7 +54,7 @@ func (r *Role) allowWrites(ctx context.Context) {
 		defer cancel()
 		here, err := r.Server.Reread(ctx)
 		if err == nil {
-			_, err = database.SetReadOnly(ctx, here, false)
+			_, err = replication.SetReadOnly(ctx, here, false)
 		}
 		return err
 	})
@@ -79,7 +79,7 @@ func (p *Primary) yielding() bool {
 
 // KeepWritable keeps MariaDB running and writable, even if it was still catching up when this server took over.
 func (p *Primary) KeepWritable(ctx context.Context) error {
-	db, promoted, last := database.ReplicaOf(p.Server), false, ""
+	db, promoted, last := replication.ReplicaOf(p.Server), false, ""
 	pause := func(error) time.Duration {
 		if db.Held() {
 			return time.Second
@@ -93,7 +93,7 @@ func (p *Primary) KeepWritable(ctx context.Context) error {
 		}
 		here, wasReplica := p.Server.Latest(), false
 		here.Identity = p.Rules.CurrentIdentity()
-		used, err := database.OnManager(ctx, here)
+		used, err := replication.OnManager(ctx, here)
 		if used && !c.ReplacesBroken() { // Otherwise the monitor restarts it.
 			db.Revive(ctx, false)
 		}
@@ -138,7 +138,7 @@ func (p *Primary) Monitor(ctx context.Context) error {
 		}
 		here, before := p.Server.Latest(), monitor.Health
 		here.Identity = p.Rules.CurrentIdentity()
-		used, err := database.OnManager(ctx, here)
+		used, err := replication.OnManager(ctx, here)
 		if c := p.Cluster(); c != nil && err == nil {
 			monitor.Follow(ctx, c, used, p.Server.Now())
 		}

@@ -8,7 +8,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/standby"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/wait"
@@ -41,7 +41,7 @@ func (r *Role) checkWrites(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return database.CheckWrites(ctx, here)
+	return replication.CheckWrites(ctx, here)
 }
 
 // A rehearsal gives a long write this long to finish, and checks seldom, because each check delays the other writes.

@@ -10,7 +10,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/standby/mailcopy"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
@@ -83,7 +83,7 @@ func (c *Copier) replicaWatcher() func(context.Context) {
 		limited, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		status, replica := *c.mirrored.Load(), *known.Replica
-		if err := database.ReplicaOf(c.Server).Intact(limited, true); err != nil {
+		if err := replication.ReplicaOf(c.Server).Intact(limited, true); err != nil {
 			replica.Error, replica.Hint = fault.Message(err), fault.HintOf(err)
 		}
 		if since = wait.Stopwatch(); replica != *status.Replica && ctx.Err() == nil {
@@ -141,8 +141,8 @@ func (c *Copier) surveyStandby(ctx context.Context, spec *standby.Spec, recipien
 	return state.Write(spec.Directory)
 }
 
-// askPrimary asks the manager about its MariaDB; see database.AskPrimary.
-func (c *Copier) askPrimary(ctx context.Context) (*database.Primary, error) {
+// askPrimary asks the manager about its MariaDB; see replication.AskPrimary.
+func (c *Copier) askPrimary(ctx context.Context) (*replication.Primary, error) {
 	recipient, err := standby.Key(c.Server.StandbyKey).Recipient()
 	if err != nil {
 		return nil, err
@@ -153,25 +153,25 @@ func (c *Copier) askPrimary(ctx context.Context) (*database.Primary, error) {
 	if c.copying.Load() {
 		open = c.Client.Express
 	}
-	return database.AskPrimary(func(share string) (io.ReadWriteCloser, error) { return open(ctx, recipient, share, false) })
+	return replication.AskPrimary(func(share string) (io.ReadWriteCloser, error) { return open(ctx, recipient, share, false) })
 }
 
 // ResumeReplica restarts replication between the runs of the mirror, which report any problem.
 func (c *Copier) ResumeReplica(ctx context.Context) error {
-	if db := database.ReplicaOf(c.Server); db.Held() && atomicfile.IsMissing(c.Server.StandbyKey) && c.mirrored.Load() == nil {
+	if db := replication.ReplicaOf(c.Server); db.Held() && atomicfile.IsMissing(c.Server.StandbyKey) && c.mirrored.Load() == nil {
 		if exists, _ := db.Exists(ctx); exists { // the role was removed during a copy
 			return db.End(ctx)
 		}
 	} else if db.Held() {
 		db.Revive(ctx, false)
-		_, _ = db.Resume(ctx, false, func() (*database.Primary, error) { return c.askPrimary(ctx) })
+		_, _ = db.Resume(ctx, false, func() (*replication.Primary, error) { return c.askPrimary(ctx) })
 	}
 	return nil
 }
 
 // keepReplica calls takeover.KeepReplica, and puts the result into status. The caller holds the lock of the mirror.
 func (c *Copier) keepReplica(ctx context.Context, spec *standby.Spec, status *cluster.MirrorStatus) error {
-	o := database.KeepOptions{Now: c.Server.Now(), Limit: min(spec.Interval, database.CatchUp), Notef: func(format string, args ...any) {
+	o := replication.KeepOptions{Now: c.Server.Now(), Limit: min(spec.Interval, replication.CatchUp), Notef: func(format string, args ...any) {
 		c.Log.Info(fmt.Sprintf(format, args...))
 		copying := *status
 		copying.Replica = &cluster.ReplicaStatus{}

@@ -19,7 +19,7 @@ import (
 	"iwx/lib/cluster/standby/mailcopy"
 	"iwx/lib/cluster/standby/stranded"
 	"iwx/lib/cluster/statebackup"
-	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
@@ -92,7 +92,7 @@ func (s *Source) Serve(ctx context.Context, id string, req *cluster.MirrorReques
 	if query, ok := standby.ParseQuery(req.Share); ok {
 		return s.serveChanges(query)
 	}
-	if req.Share == database.Share {
+	if req.Share == replication.Share {
 		return s.servePrimary(ctx)
 	}
 	return s.serveShare(ctx, req)
@@ -155,13 +155,13 @@ func (s *Source) serveChanges(q standby.Query) (*os.File, error) {
 	})
 }
 
-// servePrimary returns a connection on which database.Serve answers the standby about the manager's MariaDB.
+// servePrimary returns a connection on which replication.Serve answers the standby about the manager's MariaDB.
 func (s *Source) servePrimary(ctx context.Context) (*os.File, error) {
 	here, err := s.Server.Reread(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return standby.Converse(s.Lifetime, s.Log, "the standby's database request", func(conn *os.File) error { database.Serve(s.Lifetime, here, conn); return nil })
+	return standby.Converse(s.Lifetime, s.Log, "the standby's database request", func(conn *os.File) error { replication.Serve(s.Lifetime, here, conn); return nil })
 }
 
 // serveMail sends the standby new mail as it arrives.

@@ -1,0 +1,270 @@
+package replication
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+
+	"iwx/lib/database"
+	"iwx/lib/database/sqldump"
+	"iwx/lib/local"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
+)
+
+// This file is the manager's side of the replica's first copy. The standby loads each database in a session of its
+// own, so the copy must say whose SQL each part is. That cannot be read from a dump with stored programs, whose text
+// can imitate any other. So mariadb-dump writes only the tables, and each program is sent as one opaque statement.
+//
+// A standby of an earlier version ignores the labels, and runs the parts one after the other.
+
+// label says how the standby runs the SQL of a part. The zero value is for the administrator's own statements.
+type label struct {
+	Database string `json:"database,omitempty"`
+	Definer  string `json:"definer,omitempty"` // user@host, if the SQL creates views or stored programs
+	Views    bool   `json:"views,omitempty"`
+}
+
+// part is a part of a first copy.
+type part struct {
+	wireError
+	label
+	Databases []database.Schema `json:"databases,omitempty"` // in the first part
+	Labelled  bool              `json:"labelled,omitempty"`  // likewise; earlier versions have no labels
+	Readable  []string          `json:"readable,omitempty"`  // with Views: what the definer may read, as GRANT takes it
+	SQL       []byte            `json:"sql,omitempty"`
+	Password  string            `json:"password,omitempty"` // in the last part
+	Size      int64             `json:"size,omitempty"`     // likewise, in bytes
+	Done      bool              `json:"done,omitempty"`     // marks the last part; earlier versions only have Password
+}
+
+// sendCopy sends the standby all accounts and a consistent dump of all databases, with its position in the
+// binary log.
+func sendCopy(ctx context.Context, s *database.Server, out *json.Encoder) error {
+	list, system, err := s.Schemas(ctx)
+	if err != nil {
+		return err
+	}
+
+	// Leave out the system databases, and broken views, at which the dump would stop.
+	ignore := lists.Map(system, func(name string) string { return "--ignore-database=" + name })
+	broken := map[string][]string{}
+	for _, d := range list {
+		if broken[d.Name], _, err = sqldump.FindUnreadable(ctx, s, d.Name, d.Views); err != nil {
+			return err
+		}
+		ignore = append(ignore, sqldump.IgnoreTables(d.Name, broken[d.Name])...)
+	}
+
+	accounts, err := dumpAccounts(ctx, s)
+	if err != nil {
+		return err
+	}
+	if err := out.Encode(part{Databases: list, Labelled: true, SQL: accounts}); err != nil {
+		return err
+	}
+
+	// Programs are read first, close to the position of the dump, and created last, when their tables exist.
+	programs, err := programParts(ctx, s, list, broken)
+	if err != nil {
+		return err
+	}
+	if err := sendTables(ctx, s, out, list, ignore); err != nil {
+		return err
+	}
+	for _, p := range programs {
+		if err := out.Encode(p); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// createReplicaUser replaces the replica's account with one that can connect from wherever the sites do. It is in
+// no dump or log, so a replica cannot follow a server that was set up again.
+func createReplicaUser(ctx context.Context, here *local.Server) (password string, err error) {
+	s := database.AtSocket(here)
+	sites, err := database.Open(ctx, here)
+	statements, listErr := s.Query(ctx, "SELECT CONCAT('DROP USER ', QUOTE(User), '@', QUOTE(Host)) FROM mysql.user WHERE User = '"+database.ReplicaUser+"'")
+	if err = cmp.Or(err, listErr); err != nil {
+		return "", err
+	}
+	password = "Iwx-" + rand.Text()
+	for _, from := range sites.From {
+		user := database.AccountName(database.ReplicaUser, from)
+		statements = append(statements, "CREATE USER "+user+" IDENTIFIED BY '"+password+"'", "GRANT REPLICATION SLAVE ON *.* TO "+user)
+	}
+	return password, s.ExecLocally(ctx, statements...)
+}
+
+// sendTables sends the tables of all databases, with placeholders for their views, and the position in the binary log.
+func sendTables(ctx context.Context, s *database.Server, out *json.Encoder, list []database.Schema, ignore []string) error {
+	cmd := s.AsAdmin(ctx, database.DumpProgram, slices.Concat(sqldump.Options(), ignore, []string{"--all-databases", "--master-data", "--gtid",
+		"--skip-routines", "--skip-triggers", "--skip-events", "--no-create-db", "--skip-add-locks"})...)
+	dump, err := cmd.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	t := &tableSender{out: out, pending: map[string]bool{}}
+	t.buffer = bufio.NewWriterSize(t, 1<<16)
+	for _, d := range list {
+		t.pending[d.Name] = true
+	}
+	var sendErr error // comes before the client's, which is then only a closed pipe
+	err = s.RunClient(ctx, cmd, func(io.Writer) error {
+		defer dump.Close()
+		_, err := sqldump.Scan(dump, func(st *sqldump.Statement) error {
+			sendErr = t.send(st)
+			return sendErr
+		})
+		return err
+	})
+	if err = cmp.Or(sendErr, err, t.buffer.Flush()); err != nil {
+		return err
+	}
+	if t.position == nil {
+		return fault.Errorf("%s did not report its position in the binary log", database.DumpProgram)
+	}
+	return out.Encode(part{SQL: t.position})
+}
+
+// tableSender labels the statements of a dump of all databases.
+type tableSender struct {
+	out      *json.Encoder
+	buffer   *bufio.Writer   // writes to the tableSender
+	pending  map[string]bool // by database: whether it is still to come
+	header   []byte          // the settings that each session begins with
+	position []byte
+	database string
+	done     bool // the dump has begun its second round, for the views
+}
+
+func (t *tableSender) send(st *sqldump.Statement) error {
+	name, use := bytes.CutPrefix(st.Text, []byte("USE "))
+	switch {
+	case sqldump.HasPrefix(st.Text, "SET GLOBAL gtid_slave_pos="):
+		t.position = fmt.Appendf(nil, "SET GLOBAL gtid_slave_pos = '%s';\n", regexp.MustCompile(`\d[-,\d]*`).Find(st.Text))
+	case t.done || sqldump.HasPrefix(st.Text, "CHANGE MASTER "):
+	case use:
+		pending, listed := t.pending[sqldump.UnquoteName(name)]
+		if !listed {
+			return fault.New(fault.Busy, "database %s was created while the first copy was starting", name)
+		}
+		if t.done = !pending; t.done {
+			return nil
+		}
+		if err := t.buffer.Flush(); err != nil {
+			return err
+		}
+		t.database = sqldump.UnquoteName(name)
+		t.pending[t.database] = false
+		return sqldump.WriteStatement(t.buffer, slices.Concat(t.header, st.Text), ";")
+	case t.database != "":
+		return sqldump.WriteStatement(t.buffer, st.Text, ";")
+	case st.Role == sqldump.SettingRole:
+		t.header = slices.Concat(t.header, st.Text, []byte(";\n"))
+	}
+	return nil
+}
+
+// Write implements io.Writer.
+func (t *tableSender) Write(data []byte) (int, error) {
+	for chunk := range slices.Chunk(data, 1<<20) {
+		if err := t.out.Encode(part{label: label{Database: t.database}, SQL: chunk}); err != nil {
+			return 0, err
+		}
+	}
+	return len(data), nil
+}
+
+// programParts returns the parts that create all routines, triggers, events and views, except for the broken ones.
+func programParts(ctx context.Context, s *database.Server, list []database.Schema, broken map[string][]string) (parts []part, err error) {
+	rows, err := s.QueryWithin(ctx, database.ExecLimit,
+		"SELECT routine_schema, routine_type, routine_name, definer FROM information_schema.routines ORDER BY 1, 2",
+		"SELECT trigger_schema, 'TRIGGER', trigger_name, definer FROM information_schema.triggers ORDER BY 1, action_order",
+		"SELECT event_schema, 'EVENT', event_name, definer FROM information_schema.events ORDER BY 1",
+		"SELECT table_schema, 'VIEW', table_name, definer FROM information_schema.views ORDER BY 1")
+	if err != nil {
+		return nil, err
+	}
+	schemas := lists.ByKey(list, func(d database.Schema) string { return d.Name })
+	var programs [][]string
+	shows := []string{"SET character_set_results = binary, sql_mode = '', sql_quote_show_create = 1"}
+	for _, row := range rows {
+		f := database.Columns(row)
+		if schemas[f[0]].Collation == "" || f[1] == database.ViewKind && slices.Contains(broken[f[0]], f[2]) {
+			continue
+		}
+		show := "SHOW CREATE " + f[1] + " " + database.QuoteName(f[0]) + "." + database.QuoteName(f[2])
+		if strings.HasPrefix(f[1], "PACKAGE") {
+			show = "SET sql_mode = ORACLE; " + show + "; SET sql_mode = ''"
+		}
+		programs, shows = append(programs, f), append(shows, show)
+	}
+	if rows, err = s.QueryWithin(ctx, database.ExecLimit, shows...); err != nil || len(rows) != len(programs) {
+		return nil, cmp.Or(err, errors.New("cannot read the stored programs for the first copy"))
+	}
+	readable, err := readableDatabases(ctx, s)
+	for i, f := range programs {
+		p := part{label: label{Database: f[0], Definer: cmp.Or(f[3], "@"), Views: f[1] == database.ViewKind}}
+		if p.SQL = recreateProgram(database.Object{Kind: f[1], Name: f[2]}, f[0], schemas[f[0]].Collation, database.Columns(rows[i])); p.Views {
+			p.Readable = readable[p.Definer]
+		}
+		parts = append(parts, p)
+	}
+	return parts, err
+}
+
+// recreateProgram returns the SQL that creates a view or stored program in a database, from its row of SHOW CREATE.
+// The text is in hexadecimal, so that it can be nothing but one statement, with the definer that the server has recorded.
+func recreateProgram(o database.Object, name, collation string, row []string) []byte {
+	prepare, zone := "DO 0", "SYSTEM"
+	switch o.Kind {
+	case database.ViewKind:
+		prepare, row = o.Drop(), []string{row[0], "", row[1], row[2], row[3], collation}
+	case "EVENT":
+		zone, row = row[2], slices.Concat(row[:2], row[3:])
+	}
+	mode, text, clientCharset, connectionCollation, databaseCollation := row[1], row[2], row[3], row[4], row[5]
+	restore := "DO 0"
+	if databaseCollation != collation {
+		prepare, restore = sqldump.SetCollation+databaseCollation, sqldump.SetCollation+collation
+	}
+	return fmt.Appendf(nil, "USE %s;\n%s;\nSET time_zone = %s, sql_mode = '%s', character_set_client = '%s', collation_connection = '%s';\nEXECUTE IMMEDIATE X'%x';\nSET NAMES utf8mb4, sql_mode = '';\n%s;\n",
+		database.QuoteName(name), prepare, database.QuoteText(zone), mode, clientCharset, connectionCollation, text, restore)
+}
+
+// readableDatabases returns the databases that each account may read, by user@host.
+func readableDatabases(ctx context.Context, s *database.Server) (map[string][]string, error) {
+	rows, err := s.Query(ctx, "SELECT CONCAT(User, '@', Host), '' FROM mysql.user WHERE Select_priv = 'Y'",
+		"SELECT CONCAT(User, '@', Host), Db FROM mysql.db WHERE Select_priv = 'Y'")
+	readable := map[string][]string{}
+	for _, row := range rows {
+		f, on := database.Columns(row), "*.*"
+		if f[1] != "" {
+			on = database.QuoteName(f[1]) + ".*"
+		}
+		readable[f[0]] = append(readable[f[0]], on)
+	}
+	return readable, err
+}
+
+// dumpAccounts returns the statements that create the accounts of the server. It leaves out local system
+// accounts such as root@localhost, of which each machine has its own, and the replica's.
+func dumpAccounts(ctx context.Context, s *database.Server) ([]byte, error) {
+	var dump bytes.Buffer
+	cmd := s.AsAdmin(ctx, database.DumpProgram, "--system=users", "--insert-ignore")
+	cmd.Stdout = &dump
+	err := s.RunClient(ctx, cmd, nil)
+	machines := regexp.MustCompile("(?m)^.*[`'](root|mysql|mariadb\\.sys|debian-sys-maint)[`']@[`']localhost[`'].*\n|^.*[`']iwx\\.replica[`']@.*\n")
+	return machines.ReplaceAll(dump.Bytes(), nil), err
+}
