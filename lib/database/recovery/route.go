@@ -19,6 +19,9 @@ import (
 //
 // A replica that takes over starts its logs again at number 1, with the GTID of the last transaction that it has applied.
 // That GTID says where the logs of the former manager end for the cluster. Whatever follows it there was lost.
+//
+// The logs from one number 1 to the next are a series, and only their numbers give their order. MariaDB dates a log by
+// the start of the statement that rotated it, so a later log can have an earlier date.
 
 // A BinaryLog is a binary log of any server, or the beginning of one. The repository stores it as JSON.
 type BinaryLog struct {
@@ -33,9 +36,11 @@ type BinaryLog struct {
 	Dir      string `json:"-"` // "" unless it is on this server
 	Snapshot string `json:"-"` // the ID of the restic snapshot that has it
 	Open     bool   `json:"-"` // MariaDB is still writing to it, so End and Until do not limit it
+
+	series uint32 // the date of the first log of its series, or 0 if that log is unknown
 }
 
-// Begin returns the time at which the log was created.
+// Begin returns the date of the log: the time at which it was created, or an earlier one.
 func (l BinaryLog) Begin() time.Time { return time.Unix(int64(l.Origin.Created), 0) }
 
 // Path returns the path of a log that is on this server.
@@ -142,14 +147,35 @@ func Route(logs []BinaryLog, from sqldump.Position, until time.Time) ([]BinaryLo
 	}
 }
 
-// distinctLogs returns the longest copy of each log, the oldest log first.
+// distinctLogs returns the longest copy of each log, by series and number.
 func distinctLogs(logs []BinaryLog) []BinaryLog {
-	sorted := slices.Clone(logs)
+	sorted := withSeries(logs)
 	slices.SortStableFunc(sorted, func(a, b BinaryLog) int {
-		return cmp.Or(cmp.Compare(a.Origin.Created, b.Origin.Created), cmp.Compare(a.Origin.ServerID, b.Origin.ServerID),
-			cmp.Compare(a.number(), b.number()), strings.Compare(a.Name, b.Name), cmp.Compare(b.Size, a.Size))
+		return cmp.Or(cmp.Compare(a.series, b.series), cmp.Compare(a.Origin.ServerID, b.Origin.ServerID),
+			cmp.Compare(a.number(), b.number()), strings.Compare(a.Name, b.Name),
+			cmp.Compare(a.Origin.Created, b.Origin.Created), cmp.Compare(b.Size, a.Size))
 	})
 	return slices.CompactFunc(sorted, func(a, b BinaryLog) bool { return a.Name == b.Name && a.Origin == b.Origin })
+}
+
+// withSeries returns a copy of the logs in which each has its series. No statement outlasts the start of a series, so no
+// log is dated before the first of its own.
+func withSeries(logs []BinaryLog) []BinaryLog {
+	var firsts []sqldump.LogOrigin
+	for _, log := range logs {
+		if log.number() == 1 {
+			firsts = append(firsts, log.Origin)
+		}
+	}
+	logs = slices.Clone(logs)
+	for i, log := range logs {
+		for _, first := range firsts {
+			if first.ServerID == log.Origin.ServerID && first.Created <= log.Origin.Created {
+				logs[i].series = max(logs[i].series, first.Created)
+			}
+		}
+	}
+	return logs
 }
 
 // successorOf returns the index of the log with which the next manager after that of l began, or -1. The logs are sorted.
@@ -190,8 +216,8 @@ func takesOverIn(l, first BinaryLog) bool {
 	return true
 }
 
-// isFollowedBy reports whether next is a later log of the same server, with no transaction between the two.
+// isFollowedBy reports whether next is a later log of the same series, with no transaction between the two.
 func (l BinaryLog) isFollowedBy(next BinaryLog) bool {
-	return next.Origin.ServerID == l.Origin.ServerID && next.Origin.Created >= l.Origin.Created &&
+	return next.Origin.ServerID == l.Origin.ServerID && next.series == l.series &&
 		next.number() > l.number() && maps.Equal(parseGTIDs(next.Start), parseGTIDs(l.End))
 }
