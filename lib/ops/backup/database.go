@@ -96,7 +96,7 @@ func (r *Recovery) Database(of *site.Database, request sqldump.Request) error {
 }
 
 // FindDatabase returns the named database of a site's account, or with "" the site's own. It re-creates one that has
-// been deleted since the snapshot.
+// been deleted.
 func (r *Recovery) FindDatabase(s *site.Site, name string) (*site.Database, error) {
 	of, missing := r.presentDatabase(s, name)
 	if missing != nil {

@@ -69,11 +69,17 @@ func (r *Recovery) recall(list []*site.Site) (_ []*site.Site, changed bool, err 
 	if err != nil {
 		return nil, false, err
 	}
-	have := archive.Describe(user, list)
 	if r.then == nil || cmp.Or(r.User, user) != user {
 		r.Warnf("the snapshot does not describe this account, so its settings and deleted databases cannot be compared")
-		r.then, r.partial = have.Copy(), true
+		r.then, r.partial = archive.Describe(user, list).Copy(), true
 	}
+	return r.withFormerDatabases(list)
+}
+
+// withFormerDatabases returns the sites of an account as they would be with the databases that only r.then has,
+// and whether there are any.
+func (r *Recovery) withFormerDatabases(list []*site.Site) (_ []*site.Site, changed bool, err error) {
+	have := archive.Describe(list[0].User, list)
 	p, err := reconcile.Make(reconcile.Request{Op: reconcile.Rollback, Have: have, Want: r.then, Spares: func(kind, name string) bool {
 		return kind == reconcile.User || r.isTaken(list[0], kind, name)
 	}})
@@ -152,24 +158,6 @@ func (r *Recovery) recreate(databases []*site.Database) error {
 		}
 	}
 	return err
-}
-
-// deletedDatabase re-creates a deleted database of a site's account that the snapshot has, or with "" the site's own.
-// It returns nil if there is no such database.
-func (r *Recovery) deletedDatabase(s *site.Site, name string) (*site.Database, error) {
-	list, err := r.sitesOfUser(s)
-	if err != nil || r.Config.Backup.Repository == "" {
-		return nil, err
-	}
-	if _, _, err = r.newest(list[0], "."); err == nil {
-		list, _, err = r.recall(list)
-	}
-	for _, of := range site.AllDatabases(list) {
-		if err == nil && (of.Name == name || name == "" && of.BelongsTo(s)) {
-			return of, r.recreate([]*site.Database{of})
-		}
-	}
-	return nil, err
 }
 
 // replacedCrontabs returns the present text of the crontabs that a plan changes, by the prefix of a file name.

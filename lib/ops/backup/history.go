@@ -101,6 +101,25 @@ func (h history) holderOf(database string, at time.Time) *state.SiteEvent {
 	return holder
 }
 
+// deletions returns the times at which an account gave up a database, or with "" any database, the latest first.
+func (h history) deletions(uid uint32, database string) (times []time.Time) {
+	last := map[string][]string{}
+	for _, event := range h {
+		if event.UID != uid || event.Deleted {
+			delete(last, event.Domain)
+			continue
+		}
+		for _, name := range last[event.Domain] {
+			if (name == database || database == "") && !slices.Contains(event.Databases, name) {
+				times = append(times, event.At)
+			}
+		}
+		last[event.Domain] = event.Databases
+	}
+	slices.Reverse(times)
+	return slices.CompactFunc(times, time.Time.Equal)
+}
+
 // isHeir reports whether the account with the present sites may have the mail that a described account had for a domain.
 // It is either the same account, or has the site of that domain through a split.
 func (h history) isHeir(present []*site.Site, then *archive.Account, domain string) bool {
