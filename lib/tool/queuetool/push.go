@@ -110,7 +110,12 @@ func (v *pushVerb) runHere(c *cli.Context, step, line string, variables []string
 		}()
 		out = kept
 	}
-	if err := shell(c, line, variables, out, out); err != nil {
+	err = shell(c, line, variables, out, out)
+	if fault.CodeOf(err) == 128+fault.Code(unix.SIGINT) {
+		interrupted := fault.New(fault.Failed, "the %s command was interrupted on this server, so nothing was queued", step)
+		return fault.Hint(interrupted, "run the push again")
+	}
+	if err != nil {
 		return fault.Hint(fault.New(fault.Failed, "the %s command failed on this server, so nothing was queued: %w", step, err),
 			"fix the file, or use --nodes-only if it is only meant for the nodes")
 	}
