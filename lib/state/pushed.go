@@ -15,7 +15,7 @@ import (
 // The table pushed is the manager's index of the pushes in its log, by the paths that they name. It answers whether this
 // server is a good source for a path, without reading the log, and also for entries that have been erased.
 
-// pushesPerPath is the number of pushes that the index keeps of each path. Only the last one that is in effect matters,
+// pushesPerPath is the number of pushes that the index keeps of each path. Only the latest effective push matters,
 // so the others are there in case later ones are withdrawn.
 const pushesPerPath = 16
 

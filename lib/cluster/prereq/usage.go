@@ -9,7 +9,7 @@ type Usage struct {
 	Zones     bool `json:"zones"`
 	Snapshots bool `json:"snapshots"`
 
-	Ports []uint16 `json:"ports,omitempty"` // of the services that the balancer sends to this server, whoever has set them up
+	Ports []uint16 `json:"ports,omitempty"` // of the services that the balancer sends to this server, even if iwx did not set them up
 }
 
 // Everything returns the usage of a cluster that has all parts.

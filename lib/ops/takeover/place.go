@@ -67,7 +67,7 @@ func readOwed(ctx context.Context, store *state.Store, manager string) (owedComm
 		return nil
 	}
 	for _, entry := range owed {
-		if entry.Push != nil || entry.Seq == backlog.Begun { // The one that was cut short does not run again.
+		if entry.Push != nil || entry.Seq == backlog.Begun { // An interrupted entry does not run again.
 			continue
 		}
 		if err := store.Entries(ctx, state.EntryFilter{After: entry.Seq - 1, Last: entry.Seq}, add); err != nil {

@@ -103,7 +103,8 @@ func newConfig(from Source) *config {
 // read parses a configuration file, and returns its directives, with includes and macros resolved. depth is
 // the number of includes that led to it.
 func (c *config) read(path string, depth int) ([]directive, error) {
-	if c.files++; c.files > c.fileLimit || depth > maxNested {
+	c.files++
+	if c.files > c.fileLimit || depth > maxNested {
 		return nil, fault.New(fault.Failed, "%s: too many includes, or they are nested too deeply", path)
 	}
 	f, err := os.Open(path)

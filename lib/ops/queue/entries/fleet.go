@@ -25,7 +25,7 @@ type Fleet struct {
 	Nodes []cluster.Node
 	Head  uint64 // the last record of the log
 
-	managers []cluster.Node // the manager, and one that has not rejoined yet; they were nodes for earlier entries
+	managers []cluster.Node // the manager, and its predecessor until that rejoins; they were nodes for earlier entries
 	terms    cluster.Terms
 	overdue  map[uint64]string // the entries that the manager has missed, with its ID
 }

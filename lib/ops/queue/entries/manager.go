@@ -53,7 +53,7 @@ func (b *Batch) remarkOnManager() string {
 		b.Server.Identity.Name, b.Numbers())
 }
 
-// selectServers is like SelectNodes, but the selection may also name the manager, or one that has not rejoined yet.
+// selectServers is like SelectNodes, but the selection may also name the manager, or its predecessor until that rejoins.
 func selectServers(ctx context.Context, server *local.Server, selection cluster.Selection) ([]cluster.Node, error) {
 	servers, err := server.Store.Statuses(ctx)
 	if err != nil {
