@@ -108,6 +108,27 @@ func (t *Told) noteRole(p *Problem, incident *Incident, now time.Time) {
 	}
 }
 
+// noticeLag is how much earlier than a service's failure its consequences can be noticed.
+const noticeLag = 2 * time.Minute
+
+// takeOver lets a failed service continue where its consequences are. The balancer notices those within seconds, while
+// the service first gets the time for a restart. Naming the cause must neither delay their alert nor repeat it.
+func (t *Told) takeOver(incident *Incident, told map[string]Told) {
+	for _, p := range incident.Consequences {
+		earlier := told[p.key()]
+		if !earlier.Lasts || earlier.Follows || earlier.Changed.Before(t.Since.Add(-noticeLag)) {
+			continue // It has had another cause.
+		}
+		if earlier.Changed.Before(t.Changed) {
+			t.Changed = earlier.Changed
+		}
+		if earlier.Said != "" && t.Said == "" {
+			t.Said, t.SaidAt = t.Verdict, earlier.SaidAt
+			t.Headline, t.Effect = incident.Cause.Headline, earlier.Effect
+		}
+	}
+}
+
 // News is one thing to tell.
 type News struct {
 	Key string // in the map of Next
@@ -139,7 +160,7 @@ func Next(told map[string]Told, incidents []*Incident, rule Rule, now time.Time)
 	var keys []string
 	for _, incident := range incidents {
 		for _, p := range incident.problems() {
-			key := p.Server + " " + p.Kind
+			key := p.key()
 			present[key], incidentOf[key] = p, incident
 			silent[p.Server] = silent[p.Server] || p.Silent
 			keys = append(keys, key)
@@ -176,6 +197,9 @@ func Next(told map[string]Told, incidents []*Incident, rule Rule, now time.Time)
 				if t.Since.IsZero() {
 					t.Since = now
 				}
+			}
+			if lasts && p.Service != "" && p == incident.Cause {
+				t.takeOver(incident, told)
 			}
 		}
 		if p != nil {

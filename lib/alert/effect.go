@@ -88,7 +88,8 @@ func (s *Situation) effectOfCondition(c condition.Condition, server string, inci
 		return s.effectOfLosing(server, "failing") // If it passes its checks, then only its daemon is away.
 	case condition.WebPool.Matches(c) && c.Severity == condition.Failed:
 		return s.effectOfLosing(server, "failing")
-	case condition.BrokenMount.Matches(c), condition.SilentWebServer.Matches(c), condition.FailedSelfTest.Matches(c):
+	case condition.BrokenMount.Matches(c), condition.SilentWebServer.Matches(c), condition.StoppedWebServer.Matches(c),
+		condition.FailedSelfTest.Matches(c):
 		return s.effectOfLosing(server, "failing", "up", "starting")
 	}
 	return NoClaim

@@ -257,6 +257,10 @@ func TestCourseOfIncidents(t *testing.T) {
 	slowFailover := strings.Fields("waiting starting running waiting starting running waiting running")
 	onlyMariaDB := cluster3(healthy, noMariaDB).with(databaseOff)
 	lostNode := cluster3(pool("up", "up", "down"), noWeb3)
+	noCron, noPostfix := failed("web3", condition.KindService, "cron", "down"), failed("web3", condition.KindService, "postfix", "down")
+	noDovecot := failed("", condition.KindService, "dovecot", "down")
+	noSMTP, noIMAP := failed("web3", condition.KindPool, "smtp", "down"), failed("web3", condition.KindPool, "imap", "down")
+	unitOfMariaDB := cluster3(healthy, noMariaDB, failed("", condition.KindService, "mariadb", "down")).with(databaseOff)
 	for name, course := range map[string][]step{
 		"consequences and the steps of a failover add no message": slices.Concat(
 			[]step{{onlyMariaDB, ""}, {onlyMariaDB, mariaDB}, {waiting, ""}, {waiting, ""}}, steps(onlyMariaDB, slowFailover...)),
@@ -282,6 +286,31 @@ func TestCourseOfIncidents(t *testing.T) {
 			{cluster3(healthy, noWeb3, noMariaDB).with(databaseOff), ""},
 			{cluster3(healthy, noWeb3, noMariaDB).with(databaseOff), mariaDB + "; web3 is unreachable"},
 			{onlyMariaDB, ""}, {onlyMariaDB, "over: web3 is unreachable"},
+		},
+		"each service is news, once": {
+			{cluster3(healthy, noCron), ""}, {cluster3(healthy, noCron), "cron is down on web3"},
+			{cluster3(healthy, noCron, noPostfix), ""}, {cluster3(healthy, noCron, noPostfix), "postfix is down on web3"},
+			{cluster3(healthy, noCron), ""}, {cluster3(healthy, noCron), "over: postfix is down on web3"},
+		},
+		"a balanced service does not delay the alert of its pool": {
+			{cluster3(healthy, noSMTP), ""}, {cluster3(healthy, noSMTP, noPostfix), "postfix is down on web3"},
+			{cluster3(healthy, noSMTP, noPostfix), ""}, {well, ""}, {well, "over: postfix is down on web3"},
+		},
+		"a balanced service does not repeat the alert of its pool": {
+			{cluster3(healthy, noSMTP), ""}, {cluster3(healthy, noSMTP), "web3: pool down"},
+			{cluster3(healthy, noSMTP, noPostfix), ""}, {cluster3(healthy, noSMTP, noPostfix), ""},
+			{well, ""}, {well, "over: postfix is down on web3"},
+		},
+		"a service fails long after its pool": {
+			{cluster3(healthy, noSMTP), ""}, {cluster3(healthy, noSMTP), "web3: pool down"}, {cluster3(healthy, noSMTP), ""},
+			{cluster3(healthy, noSMTP), ""}, {cluster3(healthy, noSMTP, noPostfix), ""},
+			{cluster3(healthy, noSMTP, noPostfix), "postfix is down on web3"},
+		},
+		"the manager's Dovecot explains the pools of the nodes": {
+			{cluster3(healthy, noDovecot, noIMAP), ""}, {cluster3(healthy, noDovecot, noIMAP), "dovecot is down on web1"},
+		},
+		"the unit of MariaDB adds no message": {
+			{onlyMariaDB, ""}, {onlyMariaDB, mariaDB}, {unitOfMariaDB, ""}, {unitOfMariaDB, ""},
 		},
 		"a node finds a new manager": {
 			{cluster3(nil, noManager), ""}, {cluster3(nil, noManager), "Sites may be down: web1 does not answer"},

@@ -34,6 +34,7 @@ type Database struct {
 type Problem struct {
 	Server   string
 	Kind     string        // of its conditions
+	Service  string        // its name, if that is the kind: each service is a problem of its own
 	Verdict  string        // a few words that stay the same while it lasts: "unreachable", "storage hung"
 	Headline string        // for a subject, with the placeholders of fill; "": the server and the verdict
 	Since    time.Time     // zero: unknown
@@ -64,10 +65,17 @@ func (s *Situation) problems() (problems []*Problem) {
 		if c.Kind != condition.KindQueue && silent(server) || c.Kind == condition.KindSites && c.Severity == condition.Warning {
 			continue // advice for single sites is not urgent
 		}
-		at := slices.IndexFunc(problems, func(p *Problem) bool { return p.Server == server && p.Kind == c.Kind })
+		service := ""
+		if c.Kind == condition.KindService {
+			service = c.Item
+		}
+		at := slices.IndexFunc(problems, func(p *Problem) bool { return p.Server == server && p.Kind == c.Kind && p.Service == service })
 		if at < 0 {
 			at = len(problems)
 			p := &Problem{Server: server, Kind: c.Kind, Verdict: c.Kind + " " + c.State, Headline: headline(c), Wait: s.Hold}
+			if service != "" {
+				p.Service, p.Verdict = service, service+" "+c.State
+			}
 			if c.Kind == condition.KindQueue {
 				p.Verdict, p.Silent = c.State, silent(server)
 			}
@@ -83,6 +91,9 @@ func (s *Situation) problems() (problems []*Problem) {
 	}
 	return problems
 }
+
+// key returns the name under which the problem is remembered.
+func (p *Problem) key() string { return strings.TrimSpace(p.Server + " " + p.Kind + " " + p.Service) }
 
 // add adds the text and the hints of a condition, without duplicates, and keeps the earliest Since.
 func (p *Problem) add(c condition.Condition) {
@@ -135,6 +146,8 @@ func headline(c condition.Condition) string {
 		return c.Item + " is not mounted on {}"
 	case condition.StoppedNFS.Matches(c):
 		return "the NFS server on {} is not running"
+	case c.Kind == condition.KindService:
+		return c.Item + " is down on {}"
 	case condition.SilentWebServer.Matches(c):
 		return "the web server on {} does not answer"
 	case condition.FailedSelfTest.Matches(c):

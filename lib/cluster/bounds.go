@@ -176,6 +176,13 @@ func (b *bounds) status(s *Status) {
 	b.names("version or mode", s.Version, s.Mode)
 	b.names("web server", s.SilentWeb.Name)
 	b.texts(&s.SilentWeb.Why)
+	b.length("failed services", len(s.Services), MaxFailedServices)
+	for i := range s.Services {
+		f := &s.Services[i]
+		b.names("service", f.Name, f.Unit)
+		b.times("a failed service", f.Since)
+		b.texts(&f.Loss, &f.How, &f.Error)
+	}
 	b.length("faults of virtual hosts", len(s.BlockFaults), site.MaxBlockFaults)
 	for i := range s.BlockFaults {
 		f := &s.BlockFaults[i]

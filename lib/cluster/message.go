@@ -81,6 +81,7 @@ type Status struct {
 	OpenProxy  bool             `json:"open_proxy,omitempty"`  // see mailserver.ProxyIsOpen
 	SilentWeb  site.SilentWeb   `json:"silent_web,omitzero"`   // its web server, while that does not answer
 
+	Services    []FailedService   `json:"services,omitempty"`     // those that it relies on and that are down
 	BlockFaults []site.BlockFault `json:"block_faults,omitempty"` // its virtual hosts that behave differently behind the balancer
 
 	Cache site.CacheCounts `json:"cache,omitzero"` // since its page cache started

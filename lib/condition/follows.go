@@ -18,13 +18,17 @@ const (
 type Pattern struct {
 	Kind   string
 	States []string
-	Items  []string // An item may be followed by " on " and an address, as that of a pool is.
+	Items  []string // An item may be followed by " on " and an address, as that of a pool is. For a profile, these are kinds of items.
+	Own    bool     // only those of the server that has collected them, which is the manager for alerts
 }
 
 // Matches reports whether the pattern describes c.
 func (p Pattern) Matches(c Condition) bool {
 	item, _, _ := strings.Cut(c.Item, " on ")
-	return c.Kind == p.Kind &&
+	if c.Kind == KindProfile {
+		item, _, _ = strings.Cut(item, " ")
+	}
+	return c.Kind == p.Kind && (!p.Own || c.Node == "") &&
 		(p.States == nil || slices.Contains(p.States, c.State)) &&
 		(p.Items == nil || slices.Contains(p.Items, item))
 }
@@ -47,6 +51,20 @@ var (
 	UnwritableMariaDB  = Pattern{Kind: KindDatabases, States: UnwritableDatabase.States, Items: []string{""}}
 )
 
+// The services of sites and of mail, by their names in Debian and in Enterprise Linux.
+var (
+	StoppedWebServer   = service("apache2", "httpd", "nginx")
+	StoppedSiteService = service("apache2", "httpd", "nginx", "iwx-sited", "php-fpm", "iwx-locks", "iwx-cache", "iwx-localhost", "cron", "crond")
+	StoppedMailService = service("postfix", "dovecot", "rspamd", "postsrsd")
+)
+
+var (
+	smtpPool    = Pattern{Kind: KindPool, Items: []string{"smtp", "submission", "submissions"}}
+	loginPool   = Pattern{Kind: KindPool, Items: []string{"imap", "imaps", "pop3", "pop3s", "4190", "submission", "submissions"}}
+	lateMail    = Pattern{Kind: KindLateMail}
+	anySelfTest = Pattern{Kind: KindSelfTest}
+)
+
 // causes lists what each cause leads to, on its own server and on any server. It must have no cycle.
 var causes = []struct {
 	cause          Pattern
@@ -54,26 +72,54 @@ var causes = []struct {
 }{
 	{cause: FailedManager, anywhere: []Pattern{{Kind: KindFailover}, selfTest(PartShare, PartDatabase)}},
 	{cause: FullDisk, here: []Pattern{UnwritableMariaDB, {Kind: KindDiskUsage}}},
-	{cause: UnwritableMariaDB, anywhere: []Pattern{{Kind: KindFailover}, {Kind: KindReplica}}},
+	{cause: UnwritableMariaDB, here: []Pattern{service("mariadb")}, anywhere: []Pattern{{Kind: KindFailover}, {Kind: KindReplica}}},
 	{cause: UnwritableDatabase, anywhere: []Pattern{selfTest(PartDatabase)}},
-	{cause: StoppedNFS, anywhere: []Pattern{BrokenMount, selfTest(PartShare)}},
+	{cause: StoppedNFS, here: []Pattern{service("nfs-server")}, anywhere: []Pattern{BrokenMount, selfTest(PartShare)}},
 	{
 		cause:    BrokenMount,
-		here:     []Pattern{selfTest(PartShare), {Kind: KindPool}, {Kind: KindSites}, {Kind: KindProfile}},
+		here:     []Pattern{selfTest(PartShare), {Kind: KindPool}, {Kind: KindSites}, profile("mount")},
 		anywhere: []Pattern{{Kind: KindSelfTest, States: FailedSelfTests.States, Items: []string{PartShare}}, EmptyWebPool},
 	},
 	{cause: SilentWebServer, here: []Pattern{selfTest(PartWeb), WebPool}, anywhere: []Pattern{EmptyWebPool}},
 	{cause: FailedSelfTest, here: []Pattern{WebPool}},
 	{cause: UnreachableNode, anywhere: []Pattern{{Kind: KindPool, States: EmptyWebPool.States}}},
+
+	{
+		cause:    StoppedWebServer,
+		here:     []Pattern{SilentWebServer, anySelfTest, WebPool, {Kind: KindSites}, {Kind: KindReload}, profile("web", "client-address")},
+		anywhere: []Pattern{EmptyWebPool, {Kind: KindSelfTest, States: FailedSelfTests.States, Items: []string{PartWeb}}},
+	},
+	{cause: service("iwx-sited", "php-fpm"), here: []Pattern{anySelfTest, WebPool, {Kind: KindSites}}, anywhere: []Pattern{EmptyWebPool}},
+	{cause: service("iwx-cache"), here: []Pattern{{Kind: KindSites}}},
+	{cause: service("iwx-localhost"), here: []Pattern{selfTest(PartDatabase), profile("localhost")}},
+	{cause: service("cron", "crond"), here: []Pattern{{Kind: KindCron}}},
+	{cause: service("iwx-sftp.socket"), here: []Pattern{profile("sftp")}},
+	{cause: service("postfix"), here: []Pattern{smtpPool, lateMail, profile("mail", "client-address")}},
+	{cause: service("dovecot"), here: []Pattern{loginPool, lateMail, profile("mail", "client-address")}},
+	{cause: onManager(service("postfix")), anywhere: []Pattern{lateMail}},
+	{cause: onManager(service("dovecot")), anywhere: []Pattern{loginPool, selfTest("IMAP mailboxes", "POP3 mailboxes")}},
+	{cause: service("rspamd", "postsrsd"), here: []Pattern{lateMail, profile("mail")}},
+	{cause: service("named"), here: []Pattern{profile("dns"), {Kind: KindZones}, {Kind: KindDNSSEC}}},
+	{cause: onManager(service("named")), anywhere: []Pattern{profile("dns")}},
+	{cause: service("corosync"), here: []Pattern{profile("corosync")}, anywhere: []Pattern{{Kind: KindFailover, States: []string{"not ready"}}}},
+	{cause: service("iwx-health"), here: []Pattern{profile("endpoint")}},
+	{cause: service("iwx-lb", "iwx-haproxy"), here: []Pattern{{Kind: KindEngine}}},
+	{cause: service("iwx-backup.timer"), here: []Pattern{{Kind: KindBackup}, {Kind: KindSnapshot}, {Kind: KindVerify}}},
+}
+
+func service(names ...string) Pattern { return Pattern{Kind: KindService, Items: names} }
+
+func profile(kinds ...string) Pattern { return Pattern{Kind: KindProfile, Items: kinds} }
+
+func onManager(p Pattern) Pattern {
+	p.Own = true
+	return p
 }
 
 func selfTest(parts ...string) Pattern { return Pattern{Kind: KindSelfTest, Items: parts} }
 
 // FollowsFrom reports whether c is to be expected while cause lasts. sameServer says whether one server has both.
 func (c Condition) FollowsFrom(cause Condition, sameServer bool) bool {
-	if c.Kind == KindProfile && !strings.HasPrefix(c.Item, "mount ") {
-		return false // The other items of a profile have causes of their own.
-	}
 	matches := func(p Pattern) bool { return p.Matches(c) }
 	for _, rule := range causes {
 		if !rule.cause.Matches(cause) {

@@ -7,6 +7,7 @@ const (
 	KindSetup       = "setup"       // the server is not set up, or only in part
 	KindSettings    = "settings"    // iwx.toml is invalid, or not in effect
 	KindDaemon      = "daemon"      // whether iwx-queued runs and responds
+	KindService     = "service"     // a unit that iwx relies on is down; the item names it
 	KindPanics      = "panics"      // a daemon has recovered from a bug
 	KindDisk        = "disk"        // a file system is running out of space or inodes
 	KindDiskUsage   = "disk usage"  // the accounts that have filled it
@@ -69,6 +70,7 @@ const (
 	KindHeldMail     = "held mail"     // messages are waiting for the administrator
 	KindLateMail     = "late mail"     // messages have been deferred for too long
 	KindMailGrant    = "mail grant"    // sites are not signed for the mail domain that they are in, or a grant has lost its user
+	KindBackupMX     = "backup mx"     // the only backup MX is the manager itself
 	KindSmartHost    = "smart host"    // the smart host does not accept mail
 	KindRejectedMail = "rejected mail" // a provider rejects most of the cluster's mail
 	KindMailMove     = "mail move"     // a domain's mail should go elsewhere, but its MX record still leads here

@@ -122,6 +122,7 @@ func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition
 	}
 	list = slices.Concat(list, MailLimits(n.Status.MailLimits), LateMail(n.Status.LateMail), HeldMail("", n.Status.HeldMail, now))
 	list = slices.Concat(list, OpenProxy(n.Status.OpenProxy), webConditions(n.Status.SilentWeb), blockConditions(n.Status.BlockFaults))
+	list = append(list, serviceConditions(n.Status.Services)...)
 	for _, path := range n.Status.Full {
 		list = append(list, condition.Condition{Kind: condition.KindDisk, Item: path, State: "nearly full", Severity: condition.Warning,
 			Hint: "free up space or inodes on {node}: df -h " + path + "; df -i " + path})

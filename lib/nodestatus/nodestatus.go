@@ -76,6 +76,7 @@ func ownStatus(ctx context.Context, server *local.Server, n *cluster.Node) error
 	status := kept.Latest()
 	n.Status.Profile, n.Status.Mounts, n.Status.Full = &status, desired.Health(ctx, kept.Desired.Document, server.Now), server.FullDisks()
 	n.Status.SilentWeb, n.Status.BlockFaults = SilentWeb(server.Paths), BlockFaults(server.Paths)
+	n.Status.Services = FailedServices(server)
 	// Only external storage is mounted on the manager, which reports its space once for all servers.
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

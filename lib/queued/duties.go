@@ -17,12 +17,14 @@ import (
 	"iwx/lib/ops/mail/maildns"
 	"iwx/lib/ops/mail/mailnode"
 	"iwx/lib/ops/node/maintenance"
+	"iwx/lib/ops/services"
 	"iwx/lib/ops/sites/disk"
 	"iwx/lib/ops/sites/upkeep"
 	"iwx/lib/ops/status"
 	"iwx/lib/ops/takeover/handover"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/reserve"
+	"iwx/lib/sys/systemd"
 )
 
 // This file lists what the daemon runs. The duties are started in this order, each in its own goroutine, and none waits
@@ -48,6 +50,18 @@ func (d *daemonBase) watchWeb(changed func()) daemon.Member {
 func (d *daemonBase) watchBlocks(changed func()) daemon.Member {
 	blocks := &upkeep.BlockWatcher{Server: d.Server, Log: d.log, Keeper: d.keeper, Changed: changed}
 	return d.periodic("virtual hosts", daemon.Every(time.Second).OnError(time.Minute), blocks.Check, "cannot check the virtual hosts")
+}
+
+// watchServices returns the duty that notices the services that are down. switching and changed may be nil.
+func (d *daemonBase) watchServices(switching func() bool, changed func()) daemon.Member {
+	if !d.HasSystemd() {
+		return duty("services", func(ctx context.Context) error { <-ctx.Done(); return nil })
+	}
+	watcher := &services.Watcher{
+		Server: d.Server, Log: d.log, Profile: d.keeper, Switching: switching, Changed: changed,
+		Look: systemd.Look, LastError: systemd.LastError,
+	}
+	return d.periodic("services", daemon.Pause(watcher.Pause).OnError(time.Minute), watcher.Check, "cannot check the services")
 }
 
 // duties returns what the manager runs.
@@ -96,6 +110,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 		duty("shutdown", (&handover.Announcer{Sandboxed: s.Sandboxed(), Log: log, Keeper: m.keeper}).Run),
 		duty("alerts", status.ManagerAlerter(s, log, m.rules.Members, switching).Run),
 		duty("self-test", m.selfTest.Run),
+		m.watchServices(switching, nil),
 		m.watchWeb(nil),
 		m.watchBlocks(nil),
 		m.periodic("self-test page", daemon.Every(time.Second), page.Update, "cannot set up the self-test"),
@@ -115,6 +130,7 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		duty("report", n.reporter.Run),
 		duty("mounts", n.mounts.Run),
 		duty("self-test", n.selfTest.Run),
+		n.watchServices(nil, n.replayer.WakeReporter),
 		n.watchWeb(n.replayer.WakeReporter),
 		n.watchBlocks(n.replayer.WakeReporter),
 		duty("pulse", n.pulse.Run),

@@ -162,6 +162,7 @@ func (n *nodeDaemon) extend(s *cluster.Status) {
 	s.Mirror, s.Full, s.Failover = n.copier.Status(), n.FullDisks(), n.sentry.Report()
 	s.Reboot, s.OpenProxy = maintenance.Report(n.Paths), mailserver.ProxyIsOpen(n.Root)
 	s.SilentWeb, s.BlockFaults = nodestatus.SilentWeb(n.Paths), nodestatus.BlockFaults(n.Paths)
+	s.Services = nodestatus.FailedServices(n.Server)
 	if count := n.panics.Count(); count.Panics > 0 {
 		s.Panics = &count
 	}

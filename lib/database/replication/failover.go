@@ -131,6 +131,12 @@ func OnManager(ctx context.Context, here *local.Server) (bool, error) {
 	return where == atQuorum, err
 }
 
+// RunsHere reports whether database.server is known to be this manager, at any of its addresses.
+func RunsHere(ctx context.Context, here *local.Server) bool {
+	where, _, _ := locate(ctx, here) // After an error, it is elsewhere.
+	return where != elsewhere
+}
+
 // Retire prepares the MariaDB of a replaced manager for a first copy. It dumps each database into dir, and marks it
 // as incomplete, so that the first copy replaces it. That includes databases that are marked already: an interrupted
 // restore leaves the same mark, and no dump. Repeating it is safe.

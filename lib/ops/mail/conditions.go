@@ -23,6 +23,7 @@ import (
 func Conditions(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
 	list := append(limitedSenders(ctx, server), nodestatus.MailLimits(mailserver.NearLimits(ctx, server.Root, true))...)
 	list = append(list, nodestatus.OpenProxy(mailserver.ProxyIsOpen(server.Root))...)
+	list = append(list, backupOnManager(server)...)
 	if sites := mailserver.Ungranted(server.Root); len(sites) > 0 {
 		list = append(list, condition.Condition{Kind: condition.KindMailGrant, State: "missing", Advice: true,
 			Detail: "not signed: " + human.JoinAtMost(sites, 20) + "; see Grants in iwx-mail-server(7)"})

@@ -55,7 +55,6 @@ func (r *inspection) managerChecks() []check {
 		r.ask(sitehost.CronConditions),
 		r.reportNetwork,
 		infallible(r.reportClientAddresses),
-		infallible(r.reportMetrics),
 		r.reportFailover,
 		r.ask(nodestatus.OfManager),
 		r.ask(catchup.Conditions),

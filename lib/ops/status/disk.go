@@ -54,10 +54,16 @@ func (r *inspection) reportReserve() {
 	}
 }
 
-// AlertRelays returns some nodes to mail the manager's alerts, if its own Postfix would defer them for lack of space.
-// That needs one and a half times the largest message, and does not count reserved blocks.
+// AlertRelays returns some nodes to mail the manager's alerts, if its own Postfix is down or would defer them for lack
+// of space. That needs one and a half times the largest message, and does not count reserved blocks.
 func AlertRelays(ctx context.Context, s *local.Server) (names []string) {
-	if f, err := host.FilesystemOf("/var/spool"); err != nil || f.Free > 256<<20 && !f.OutOfInodes() || s.Sandboxed() || !s.IsManager() {
+	if s.Sandboxed() || !s.IsManager() {
+		return nil
+	}
+	spool, err := host.FilesystemOf("/var/spool")
+	full := err == nil && (spool.Free <= 256<<20 || spool.OutOfInodes())
+	down := slices.ContainsFunc(nodestatus.FailedServices(s), func(f cluster.FailedService) bool { return f.Name == "postfix" })
+	if !full && !down {
 		return nil
 	}
 	nodes, _, _ := nodestatus.Nodes(ctx, s) // The alert is sent from here in any case.

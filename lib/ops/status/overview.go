@@ -161,8 +161,11 @@ func (o *overview) sites(n int) human.Mark {
 	if n == 0 {
 		return o.notSetUp("web", "iwx-site add DOMAIN")
 	}
-	return o.judge(human.Count(n, "site", "sites"), condition.KindSites, condition.KindFiles, condition.KindReload, condition.KindWebServer,
-		condition.KindSelfTest, condition.KindSiteErrors)
+	kinds := []string{condition.KindSites, condition.KindFiles, condition.KindReload, condition.KindWebServer,
+		condition.KindSelfTest, condition.KindSiteErrors}
+	return withWorst(human.Count(n, "site", "sites"), lists.Filter(o.conditions, func(c condition.Condition) bool {
+		return slices.Contains(kinds, c.Kind) || condition.StoppedSiteService.Matches(c)
+	}))
 }
 
 func (o *overview) certificates(n int) human.Mark {
@@ -202,7 +205,7 @@ func (o *overview) mail() (human.Mark, error) {
 		return o.notSetUp("mail", "iwx-mail domain add DOMAIN"), err
 	}
 	list := slices.DeleteFunc(slices.Clone(o.conditions), func(c condition.Condition) bool {
-		return !strings.Contains(c.Kind, "mail") && c.Kind != condition.KindSmartHost &&
+		return !strings.Contains(c.Kind, "mail") && c.Kind != condition.KindSmartHost && !condition.StoppedMailService.Matches(c) &&
 			!(c.Kind == condition.KindProfile && strings.HasPrefix(c.Item, "mail "))
 	})
 	return withWorst(human.Count(accounts, "mailbox", "mailboxes")+" in "+human.Count(domains, "domain", "domains"), list), err

@@ -47,6 +47,8 @@ type Cluster struct {
 	PublicAddresses string `toml:"public_addresses" scope:"cluster" default:"" rule:"mappings" doc:"Space-separated pairs such as 10.0.0.1=203.0.113.1: a server's cluster address or a virtual IP, and an address to publish for it. Set this behind NAT. Without a pair, a server's public addresses are those of its default routes. See iwx-network(7)."`
 	Firewall        bool   `toml:"firewall" scope:"cluster" default:"false" doc:"Close the ports of rpcbind, NFS, MariaDB and the PROXY protocol to hosts outside the cluster. iwx-cluster-setup enable firewall sets this. See FIREWALL in iwx-network(7)."`
 	FirewallAllow   string `toml:"firewall_allow" scope:"cluster" default:"" rule:"prefixes" doc:"Space-separated addresses and networks that may also connect to those ports."`
+
+	RestartTime time.Duration `toml:"restart_time" scope:"server" default:"40s" min:"2s" max:"5m" doc:"How long a service may be down before it counts as a problem. Raise it on a server where restarts take longer."`
 }
 
 // Public returns the addresses that cluster.public_addresses lists for addr.

@@ -20,7 +20,7 @@ func TestDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := Config{
-		Cluster: Cluster{Port: 2480},
+		Cluster: Cluster{Port: 2480, RestartTime: 40 * time.Second},
 		Storage: Storage{Enabled: true, Type: "nfs", Shares: []Share{{Path: "/srv/iwx"}}},
 		Queue: Queue{
 			RetryInterval: 5 * time.Minute,

@@ -9,53 +9,55 @@ import (
 type Paths struct {
 	Root string // "" in production, else the directory that stands for "/"
 
-	Config       string // settings, iwx.toml(5)
-	Lib          string // 0700, all that must survive a restart
-	State        string // SQLite state, 0600
-	StateClaim   string // locked by every process that has the state open; records which files those are; "" with a single process
-	PKI          string // 0700, keys and certificates
-	Attempts     string // 0700, one directory for each command being replayed
-	Replaced     string // 0700, the files that pushes have replaced, and the progress of the last push
-	Execs        string // 0700, on the manager: who has run what with iwx-node exec
-	Work         string // 0700, temporary files of backups
-	Backups      string // 0700, backups that were given no other path
-	Cache        string // 0700, restic(1)'s copy of the index of its repository
-	HAProxy      string // 0700, configuration of the balancer's HAProxy
-	HAProxyRun   string // its sockets; gone when it ends
-	Panics       string // 0700, the panic counts of the daemons
-	Traffic      string // 0600, the counted requests for sites, package weblog
-	Reserve      string // 0700: the ballast; it exists if the reserve is enabled, package reserve
-	DiskUsage    string // 0600, on the manager: the space that the users of sites take up, package disk
-	Failover     string // 0600, on the standby: the decision for an automatic failover, until that has finished
-	Witnessed    string // on the witness: exists once the standby has begun a failover
-	Replica      string // how MariaDB got its data, if this server is or was the standby
-	MailNodes    string // the nodes whose mail this server accepted when it was last the manager
-	Received     string // on the standby: how far its replica has followed the primary
-	StandbyKey   string // 0600, on the standby: opens backups, package standby
-	Run          string // 0700, gone after a boot
-	Served       string // position up to which a manager's daemon has served its log
-	DaemonLock   string // held by the daemon of this server
-	ProfileLock  string // held while the node profile is applied
-	API          string // 0750, socket between iwx-api and iwx-queued
-	Health       string // 0755, data for the health endpoint, package endpoint
-	Addresses    string // virtual addresses that iwx added to this server
-	Clients      string // 0700, programs to reload after a change of the trusted proxies, package realip
-	Templates    string // the administrator's templates of virtual hosts
-	Certificates string // 0700, certificates of sites, each with its key
-	SiteLock     string // held while sites are changed or applied
-	Reloads      string // 0700, socket of the daemon that reloads programs
-	ReloadLock   string // held while a program's configuration is changed, and while it reloads
-	JobLease     string // readable by all: until when this server may start jobs of sites
-	JobServer    string // on the manager: the server that runs them
-	Balance      string // 0700, sockets of iwx-lb daemon
-	PathTests    string // the results of the last test of the visitors' paths
-	EngineOpen   string // exists until an administrator chooses an engine or starts balancing
-	SelfTest     string // the latest result of this server's self-test
-	BlockFaults  string // lists the virtual hosts that behave differently behind the balancer
-	WebSilent    string // says why, while the web server of the sites does not answer
-	SelfTestOut  string // the services that its self-test keeps it out of, for the health endpoint
-	NoDatabase   string // lists the new nodes for which the sites have no database accounts yet
-	BalanceLock  string // held by the iwx-lb daemon of this server
+	Config        string // settings, iwx.toml(5)
+	Lib           string // 0700, all that must survive a restart
+	State         string // SQLite state, 0600
+	StateClaim    string // locked by every process that has the state open; records which files those are; "" with a single process
+	PKI           string // 0700, keys and certificates
+	Attempts      string // 0700, one directory for each command being replayed
+	Replaced      string // 0700, the files that pushes have replaced, and the progress of the last push
+	Execs         string // 0700, on the manager: who has run what with iwx-node exec
+	Work          string // 0700, temporary files of backups
+	Backups       string // 0700, backups that were given no other path
+	Cache         string // 0700, restic(1)'s copy of the index of its repository
+	HAProxy       string // 0700, configuration of the balancer's HAProxy
+	HAProxyRun    string // its sockets; gone when it ends
+	Panics        string // 0700, the panic counts of the daemons
+	Traffic       string // 0600, the counted requests for sites, package weblog
+	Reserve       string // 0700: the ballast; it exists if the reserve is enabled, package reserve
+	DiskUsage     string // 0600, on the manager: the space that the users of sites take up, package disk
+	Failover      string // 0600, on the standby: the decision for an automatic failover, until that has finished
+	Witnessed     string // on the witness: exists once the standby has begun a failover
+	Replica       string // how MariaDB got its data, if this server is or was the standby
+	MailNodes     string // the nodes whose mail this server accepted when it was last the manager
+	Received      string // on the standby: how far its replica has followed the primary
+	StandbyKey    string // 0600, on the standby: opens backups, package standby
+	Run           string // 0700, gone after a boot
+	Served        string // position up to which a manager's daemon has served its log
+	DaemonLock    string // held by the daemon of this server
+	ProfileLock   string // held while the node profile is applied
+	API           string // 0750, socket between iwx-api and iwx-queued
+	Health        string // 0755, data for the health endpoint, package endpoint
+	Addresses     string // virtual addresses that iwx added to this server
+	Clients       string // 0700, programs to reload after a change of the trusted proxies, package realip
+	Templates     string // the administrator's templates of virtual hosts
+	Certificates  string // 0700, certificates of sites, each with its key
+	SiteLock      string // held while sites are changed or applied
+	Reloads       string // 0700, socket of the daemon that reloads programs
+	ReloadLock    string // held while a program's configuration is changed, and while it reloads
+	JobLease      string // readable by all: until when this server may start jobs of sites
+	JobServer     string // on the manager: the server that runs them
+	Balance       string // 0700, sockets of iwx-lb daemon
+	PathTests     string // the results of the last test of the visitors' paths
+	EngineOpen    string // exists until an administrator chooses an engine or starts balancing
+	SelfTest      string // the latest result of this server's self-test
+	BlockFaults   string // lists the virtual hosts that behave differently behind the balancer
+	WebSilent     string // says why, while the web server of the sites does not answer
+	Services      string // lists the services that are down
+	DaemonAlerted string // exists from the alert about a failing iwx-queued until that runs steadily again
+	SelfTestOut   string // the services that its self-test keeps it out of, for the health endpoint
+	NoDatabase    string // lists the new nodes for which the sites have no database accounts yet
+	BalanceLock   string // held by the iwx-lb daemon of this server
 
 	// iwx-sited keeps serving the sites of a server that has left its cluster, so its files are apart from the others.
 	SiteUnits   string // 0700, a file for each site with services or limits, package unit
@@ -88,68 +90,70 @@ func At(root string) Paths {
 		return filepath.Join(append([]string{root, "/"}, elem...)...)
 	}
 	return Paths{
-		Root:         root,
-		Config:       at("etc/iwx/iwx.toml"),
-		Lib:          at("var/lib/iwx"),
-		State:        at("var/lib/iwx/state.db"),
-		StateClaim:   at("run/iwx/state.open"),
-		PKI:          at("var/lib/iwx/pki"),
-		Attempts:     at("var/lib/iwx/attempts"),
-		Replaced:     at("var/lib/iwx/replaced"),
-		Execs:        at("var/lib/iwx/exec"),
-		Work:         at("var/lib/iwx/work"),
-		Backups:      at("var/lib/iwx/backups"),
-		Cache:        at("var/cache/iwx"),
-		HAProxy:      at("var/lib/iwx/haproxy"),
-		HAProxyRun:   at("run/iwx-haproxy"),
-		Panics:       at("var/lib/iwx/panics"),
-		Traffic:      at("var/lib/iwx/traffic.json"),
-		Reserve:      at("var/lib/iwx-reserve"),
-		DiskUsage:    at("var/lib/iwx/disk.json"),
-		Witnessed:    at("var/lib/iwx/failover.begun"),
-		Replica:      at("var/lib/iwx/replica.json"),
-		MailNodes:    at("var/lib/iwx/mail-nodes"),
-		Received:     at("var/lib/iwx/received.json"),
-		Failover:     at("var/lib/iwx/failover.json"),
-		StandbyKey:   at("var/lib/iwx/standby.key"),
-		Run:          at("run/iwx"),
-		Served:       at("run/iwx/served"),
-		DaemonLock:   at("run/iwx/queued.lock"),
-		ProfileLock:  at("run/iwx/profile.lock"),
-		API:          at("run/iwx-api"),
-		Health:       at("run/iwx-health"),
-		Clients:      at("var/lib/iwx/clients"),
-		Templates:    at("etc/iwx/templates"),
-		Certificates: at("var/lib/iwx/certificates"),
-		SiteLock:     at("run/iwx/site.lock"),
-		Reloads:      at("run/iwx/reloads"),
-		ReloadLock:   at("run/iwx/reloads/lock"),
-		JobLease:     at("run/iwx-jobs/lease"),
-		JobServer:    at("run/iwx-jobs/server"),
-		Balance:      at("run/iwx/lb"),
-		Addresses:    at("run/iwx/addresses.json"),
-		PathTests:    at("var/lib/iwx/paths.json"),
-		EngineOpen:   at("var/lib/iwx/engine-open"),
-		SelfTest:     at("run/iwx/self-test.json"),
-		BlockFaults:  at("run/iwx/virtual-hosts.json"),
-		WebSilent:    at("run/iwx/web-silent.json"),
-		SelfTestOut:  at("run/iwx/self-test-out.json"),
-		NoDatabase:   at("run/iwx/no-database"),
-		BalanceLock:  at("run/iwx/lb/lock"),
-		SiteUnits:    at("var/lib/iwx-sited"),
-		SiteRush:     at("run/iwx-rush"),
-		SiteRun:      at("run/iwx-web"),
-		SiteScratch:  at("run/iwx-web/scratch"),
-		SiteJobs:     at("run/iwx-web/jobs"),
-		SiteCache:    at("var/cache/iwx-sites"),
-		SiteLog:      at("var/log/iwx-sited.log"),
-		SiteDatabase: at("run/iwx-web/database"),
-		Localhost:    at("etc/iwx-localhost"),
-		MachineID:    at("etc/machine-id"),
-		Hostname:     at("etc/hostname"),
-		OSRelease:    at("etc/os-release"),
-		Passwd:       at("etc/passwd"),
-		Group:        at("etc/group"),
+		Root:          root,
+		Config:        at("etc/iwx/iwx.toml"),
+		Lib:           at("var/lib/iwx"),
+		State:         at("var/lib/iwx/state.db"),
+		StateClaim:    at("run/iwx/state.open"),
+		PKI:           at("var/lib/iwx/pki"),
+		Attempts:      at("var/lib/iwx/attempts"),
+		Replaced:      at("var/lib/iwx/replaced"),
+		Execs:         at("var/lib/iwx/exec"),
+		Work:          at("var/lib/iwx/work"),
+		Backups:       at("var/lib/iwx/backups"),
+		Cache:         at("var/cache/iwx"),
+		HAProxy:       at("var/lib/iwx/haproxy"),
+		HAProxyRun:    at("run/iwx-haproxy"),
+		Panics:        at("var/lib/iwx/panics"),
+		Traffic:       at("var/lib/iwx/traffic.json"),
+		Reserve:       at("var/lib/iwx-reserve"),
+		DiskUsage:     at("var/lib/iwx/disk.json"),
+		Witnessed:     at("var/lib/iwx/failover.begun"),
+		Replica:       at("var/lib/iwx/replica.json"),
+		MailNodes:     at("var/lib/iwx/mail-nodes"),
+		Received:      at("var/lib/iwx/received.json"),
+		Failover:      at("var/lib/iwx/failover.json"),
+		StandbyKey:    at("var/lib/iwx/standby.key"),
+		Run:           at("run/iwx"),
+		Served:        at("run/iwx/served"),
+		DaemonLock:    at("run/iwx/queued.lock"),
+		ProfileLock:   at("run/iwx/profile.lock"),
+		API:           at("run/iwx-api"),
+		Health:        at("run/iwx-health"),
+		Clients:       at("var/lib/iwx/clients"),
+		Templates:     at("etc/iwx/templates"),
+		Certificates:  at("var/lib/iwx/certificates"),
+		SiteLock:      at("run/iwx/site.lock"),
+		Reloads:       at("run/iwx/reloads"),
+		ReloadLock:    at("run/iwx/reloads/lock"),
+		JobLease:      at("run/iwx-jobs/lease"),
+		JobServer:     at("run/iwx-jobs/server"),
+		Balance:       at("run/iwx/lb"),
+		Addresses:     at("run/iwx/addresses.json"),
+		PathTests:     at("var/lib/iwx/paths.json"),
+		EngineOpen:    at("var/lib/iwx/engine-open"),
+		SelfTest:      at("run/iwx/self-test.json"),
+		BlockFaults:   at("run/iwx/virtual-hosts.json"),
+		WebSilent:     at("run/iwx/web-silent.json"),
+		Services:      at("run/iwx/services.json"),
+		DaemonAlerted: at("run/iwx/daemon-alerted"),
+		SelfTestOut:   at("run/iwx/self-test-out.json"),
+		NoDatabase:    at("run/iwx/no-database"),
+		BalanceLock:   at("run/iwx/lb/lock"),
+		SiteUnits:     at("var/lib/iwx-sited"),
+		SiteRush:      at("run/iwx-rush"),
+		SiteRun:       at("run/iwx-web"),
+		SiteScratch:   at("run/iwx-web/scratch"),
+		SiteJobs:      at("run/iwx-web/jobs"),
+		SiteCache:     at("var/cache/iwx-sites"),
+		SiteLog:       at("var/log/iwx-sited.log"),
+		SiteDatabase:  at("run/iwx-web/database"),
+		Localhost:     at("etc/iwx-localhost"),
+		MachineID:     at("etc/machine-id"),
+		Hostname:      at("etc/hostname"),
+		OSRelease:     at("etc/os-release"),
+		Passwd:        at("etc/passwd"),
+		Group:         at("etc/group"),
 
 		PageCache:     at("run/iwx-web/cache"),
 		PageCacheWork: at("var/cache/iwx-pages"),

@@ -107,6 +107,13 @@ func (m Manager) awaitLock(ctx context.Context) error {
 	}
 }
 
+// Installing reports whether dpkg is at work below root. Debian's packages may keep a service stopped for as long as
+// that takes, while RPM's only restart it at the end.
+func Installing(root string) bool {
+	m := Manager{Root: root}
+	return lockHolder(m.path("var/lib/dpkg/lock-frontend")) != "" || lockHolder(m.path("var/lib/dpkg/lock")) != ""
+}
+
 // lockHolder describes the process that has an fcntl(2) lock on a file, or returns "".
 func lockHolder(path string) string {
 	f, err := os.Open(path)

@@ -50,11 +50,7 @@ func NewTransient() *Transient {
 func dialTransient(ctx context.Context) (transientBus, error) {
 	lasting, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, cancel)
-	// Root speaks to systemd directly, as systemctl(1) does, and does not depend on the message bus.
-	bus, err := dbus.NewSystemdConnectionContext(lasting)
-	if err != nil {
-		bus, err = dbus.NewWithContext(lasting)
-	}
+	bus, err := connect(lasting)
 	if err != nil {
 		return nil, err
 	}

@@ -16,10 +16,13 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/state"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/systemd"
+	"iwx/lib/sys/wait"
 	"iwx/lib/tool/view"
 )
 
@@ -147,11 +150,14 @@ type alertFailedVerb struct {
 // journalLimit limits the time for reading the journal.
 const journalLimit = 10 * time.Second
 
-// Run sends an alert that a systemd unit has failed, with the last lines of its journal. Invalid settings
-// may be the cause, so it falls back to the last valid ones in the state. If a standby has replaced this
+// Run sends one alert that iwx-queued has failed, with the last lines of its journal, unless it recovers. Invalid
+// settings may be the cause, so it falls back to the last valid ones in the state. If a standby has replaced this
 // manager, it reports that instead.
 func (v *alertFailedVerb) Run(c *cli.Context) error {
 	server := local.At(c)
+	if server.HasSystemd() && recovers(c, server, v.Unit+".service") {
+		return nil
+	}
 	var err error
 	if server.Store, err = state.OpenAt(c, server.Paths); err != nil {
 		return err
@@ -179,22 +185,65 @@ func (v *alertFailedVerb) Run(c *cli.Context) error {
 		}
 		return reportReplaced(c, server, ways, by)
 	}
+	if atomicfile.Exists(server.DaemonAlerted) {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(c, journalLimit)
 	defer cancel()
 	output, _ := command.New(ctx, "journalctl", "--identifier="+v.Unit, "--lines=4", "--output=cat", "--no-pager").Output() // the message comes without it too
-	return send(c, ways, alert.Failed(server.Identity, v.Unit, string(output), c.Now()))
+	return sendOnce(c, server.DaemonAlerted, ways, alert.Failed(server.Identity, v.Unit, string(output), c.Now()))
+}
+
+// recovers watches a unit that has just crashed, until it has failed for good or has run for long enough. It holds no
+// state open meanwhile, because a takeover may replace that.
+func recovers(c *cli.Context, server *local.Server, unit string) bool {
+	config, err := conf.Load(c, server.Paths.Config)
+	if err != nil {
+		return false // The daemon does not start with these settings.
+	}
+	restart := config.Cluster.RestartTime
+	var outage systemd.Outage
+	for watched := wait.Stopwatch(); ; {
+		snapshot, err := systemd.Look(c, unit)
+		if err != nil {
+			return c.Err() != nil
+		}
+		state := snapshot.Units[unit]
+		outage.Observe(state, c.Now(), restart, false)
+		switch {
+		case snapshot.ShuttingDown, state.Stopped():
+			return true
+		case state.GaveUp(), outage.Failed:
+			return false
+		case outage.Since.IsZero() && watched() >= systemd.LoopMemory:
+			return true
+		}
+		if wait.Sleep(c, max(restart/8, time.Second)) != nil {
+			return true
+		}
+	}
 }
 
 // reportReplaced sends an alert that another server has replaced this manager. Every daemon fails then and
 // calls it, so a marker in the run directory limits it to one alert per boot.
 func reportReplaced(c *cli.Context, server *local.Server, ways []alert.Channel, successor *cluster.Successor) error {
 	marker := filepath.Join(server.Run, fmt.Sprint("replaced-", successor.Epoch))
+	return sendOnce(c, marker, ways, alert.Replaced(server.Identity, successor, c.Now()))
+}
+
+// sendOnce sends a message and creates a marker, unless that exists. If every way fails, the next call tries again.
+func sendOnce(c *cli.Context, marker string, ways []alert.Channel, m alert.Message) error {
 	if err := os.Mkdir(marker, 0o700); errors.Is(err, fs.ErrExist) {
 		return nil
 	}
-	err := send(c, ways, alert.Replaced(server.Identity, successor, c.Now()))
-	if err != nil {
-		_ = os.Remove(marker) // the next daemon that ends tries again
+	var failures []error
+	for i := range ways {
+		if err := send(c, ways[i:i+1], m); err != nil {
+			failures = append(failures, err)
+		}
 	}
-	return err
+	if len(failures) == len(ways) {
+		_ = os.Remove(marker) // If it stays, only the retry is lost.
+	}
+	return errors.Join(failures...)
 }

@@ -107,6 +107,7 @@ func essential(kind string) bool {
 // a drained node to be unreachable.
 func (p *Plan) Explains(c condition.Condition) bool {
 	booting := c.Kind != condition.KindQueue && essential(c.Kind) || c.Kind == condition.KindSites && c.Severity == condition.Unknown
+	booting = booting || c.Kind == condition.KindService
 	return p.Current() != "" && (c.Kind == condition.KindFailover || c.Node == p.Current() && booting)
 }
 
