@@ -20,6 +20,7 @@ import (
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/process"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
@@ -124,7 +125,31 @@ func (s *Server) load(ctx context.Context, pid int) error {
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		return fault.New(fault.Failed, "%s started no new workers within %s of the reload and still uses its old configuration: see its error log", s.Name, limit)
 	}
+	if err == nil {
+		s.awaitHandOver(ctx, oldWorkers)
+	}
 	return err
+}
+
+// awaitHandOver waits until the workers from before a reload have closed their listeners. Until then, they still answer new
+// visitors with the old configuration; nginx only tells them after 100 ms. A worker that is stuck holds up nothing.
+func (s *Server) awaitHandOver(ctx context.Context, old []process.Process) {
+	const limit = 3 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	_, listening, _ := s.listenersOnly() // After an error, there is nothing to wait for.
+	accepts := func(worker process.Process) bool {
+		for inode := range tcpSockets(worker.PID) {
+			if _, listens := listening[inode]; listens {
+				return true
+			}
+		}
+		return false
+	}
+	_ = wait.Until(ctx, wait.Every(20*time.Millisecond), func() (bool, error) {
+		old = lists.Filter(old, accepts)
+		return len(old) == 0, nil
+	})
 }
 
 // IsSpare reports whether the server is only installed: it does not run, and another web server does.
