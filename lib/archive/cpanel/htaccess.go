@@ -58,6 +58,9 @@ func (t *translator) adaptFiles() {
 			return t.err
 		}
 		data, err := t.root.ReadFile(name)
+		if e.Name() == ".htaccess" {
+			t.noteRulesAbove(name, string(data))
+		}
 		if text := adapt(name, string(data)); err == nil && text != string(data) {
 			changed[name] = true
 			t.write(name, []byte(text), info.Mode().Perm())

@@ -20,6 +20,35 @@ type Rule struct {
 	File    string // with its directive
 	Line    int
 	Pattern string // regular expression of the paths that it closes, "" if that depends on something else
+	Scope   string // likewise, of the paths that it may close
+	Section string // the <Files> or <Location> that narrows it, without the brackets
+	whole   bool   // it restricts access to its whole directory
+}
+
+// CoversDirectory reports whether a rule restricts who may visit the whole directory of its file.
+func (r Rule) CoversDirectory() bool { return r.whole }
+
+// AsksForPassword reports whether a rule admits only users who have logged in.
+func (r Rule) AsksForPassword() bool {
+	words := strings.Fields(strings.ToLower(r.Text))
+	return r.Name == "require" && len(words) > 1 && slices.Contains([]string{"valid-user", "user", "group"}, words[1])
+}
+
+// MayApplyBelow reports whether a rule may close paths in a directory, which begins and ends with a slash.
+func (r Rule) MayApplyBelow(dir string) bool {
+	rest, anchored := strings.CutPrefix(r.Scope, "^")
+	re := Compile(rest)
+	if !anchored || re == nil || r.Name != "rewriterule" {
+		return true
+	}
+	prefix, _ := re.LiteralPrefix()
+	return strings.HasPrefix(dir, prefix) || strings.HasPrefix(prefix, dir)
+}
+
+// Compile returns an approximation of a web server's regular expression, which may match more, or nil if it has none.
+func Compile(pattern string) *regexp.Regexp {
+	re, _ := regexp.Compile(lookaround().ReplaceAllString(pattern, ""))
+	return re
 }
 
 // String returns the rule with its place: "Deny from all (data/.htaccess:1)".
@@ -77,6 +106,7 @@ func closingRules(dir string, list []directive) (rules []Rule) {
 		// pattern has the paths that d denies. If d is a section, sectionPattern has those to which the
 		// rules in it apply; "?" if they are unknown.
 		pattern, sectionPattern, closes := everything, "", d.forbids()
+		scope := ""
 		switch d.name {
 		case "require", "deny":
 			if !slices.Contains([]string{"all", "denied"}, strings.ToLower(lastArg)) || admitsSome {
@@ -87,10 +117,13 @@ func closingRules(dir string, list []directive) (rules []Rule) {
 			continue
 		case "rewriterule":
 			pattern = lists.Join(alternatives(d.firstArg(), dir), "|", func(one string) string { return rewritePattern(dir, one) })
-			if hasConditions || strings.HasPrefix(d.firstArg(), "!") {
-				pattern = ""
-			} else if d.hasFlag("NC", "NOCASE") {
+			if d.hasFlag("NC", "NOCASE") {
 				pattern = "(?i)" + pattern
+			}
+			if strings.HasPrefix(d.firstArg(), "!") {
+				pattern = ""
+			} else if hasConditions {
+				pattern, scope = "", pattern
 			}
 			hasConditions = false
 		case "php_flag", "php_admin_flag":
@@ -113,9 +146,14 @@ func closingRules(dir string, list []directive) (rules []Rule) {
 			sectionPattern = "?"
 		}
 		if closes {
-			rules = append(rules, Rule{Text: d.text, Name: d.name, Line: d.line, Pattern: pattern})
+			rule := Rule{Text: d.text, Name: d.name, Line: d.line, Pattern: pattern, Scope: cmp.Or(pattern, scope, everything)}
+			rule.whole = d.name == "require" || d.name == "deny"
+			rules = append(rules, rule)
 		}
 		for _, r := range closingRules(dir, d.body) {
+			if sectionPattern != "" && sectionPattern != "?" && r.Scope == everything {
+				r.Scope, r.Section, r.whole = sectionPattern, d.text, false
+			}
 			if sectionPattern == "?" {
 				r.Pattern = ""
 			} else if sectionPattern != "" && r.Pattern == everything {
