@@ -70,7 +70,7 @@ func layers() [][]string {
 		// the archive of an account
 		{"lib/archive", "lib/archive/cpanel", "lib/archive/document", "lib/archive/reconcile"},
 		// changing the sites of a cluster
-		{"lib/ops/sites/render", "lib/ops/sites/sitecheck", "lib/ops/sites/needs", "lib/ops/sites/ownership", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/cascade", "lib/ops/sites/appurl", "lib/ops/sites/lifecycle", "lib/ops/sites/templatecheck", "lib/ops/sites/vhostimport", "lib/ops/accounts", "lib/ops/migrate", "lib/ops/backup"},
+		{"lib/ops/sites/render", "lib/ops/sites/answers", "lib/ops/sites/sitecheck", "lib/ops/sites/needs", "lib/ops/sites/ownership", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/cascade", "lib/ops/sites/appurl", "lib/ops/sites/lifecycle", "lib/ops/sites/templatecheck", "lib/ops/sites/vhostimport", "lib/ops/accounts", "lib/ops/migrate", "lib/ops/backup"},
 		// the daemon
 		{"lib/queued"},
 		// password changes for webmail

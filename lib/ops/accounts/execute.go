@@ -16,6 +16,7 @@ import (
 type Options struct {
 	Share     []string // names of others that the accounts may overlap with; *.NAME for only those below it
 	DryRun    bool
+	Publish   bool // see sites.Change
 	Await     bool // the caller will wait for the nodes
 	LeaveMail bool // the caller will have the mail server follow, after further changes
 
@@ -54,6 +55,7 @@ func Begin(ctx context.Context, server *local.Server, o Options) (x *Executor, e
 		return nil, err
 	}
 	x.Sites = plan.New(ctx, x.Editor)
+	x.Sites.Change.Publish = o.Publish
 	return x, nil
 }
 

@@ -57,7 +57,7 @@ func (m *Importer) copyTo(e *Export, domain string) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &run{Importer: m, op: reconcile.Clone, copyOf: original.User, dumps: map[string]string{}}
+	r := &run{Importer: m, op: reconcile.Clone, copyOf: original.User, original: original, dumps: map[string]string{}}
 	if err := r.findCopy(original, domain, ids); err != nil {
 		return nil, err
 	}

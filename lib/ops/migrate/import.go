@@ -18,6 +18,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/answers"
 	"iwx/lib/ops/sites/appurl"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/ownership"
@@ -67,6 +68,7 @@ type Result struct {
 	Items     plan.Steps
 	Skipped   []string // what was not carried over, a sentence each
 	Notes     []string // where the replaced files and databases are
+	Opened    error    // why a refreshed copy was suspended
 }
 
 // run is the import of one account.
@@ -89,6 +91,7 @@ type run struct {
 	undo    []func(context.Context) error // what Commit does not undo by itself
 	prepare func(*run) error              // changes the description and the files before they are planned; may be nil
 
+	original  *site.Site // the site that is cloned
 	mailStage *snapshot.Stage
 	replaced  string // the directory with the files that a refresh has replaced
 }
@@ -267,7 +270,9 @@ func (r *run) execute() error {
 		return err
 	}
 	defer x.Unlock()
+	var pages *answers.Watch
 	if err = r.plan(x); err == nil || r.DryRun {
+		pages = r.watchAnswers()
 		err = errors.Join(err, x.Commit(&content{r, x.Editor}))
 	}
 	if !x.Saved {
@@ -279,8 +284,11 @@ func (r *run) execute() error {
 		return err
 	}
 	r.Editor, r.Seq, r.unserved = x.Editor, x.Seq, r.unserved || r.change.ChangesMail()
-	if err := errors.Join(err, x.Finish(), r.releaseQuota(), r.mergeMail(), r.afterExchange()); err != nil {
-		return fault.Hint(fault.Errorf("user %s was imported, but: %w", r.result.User, err), "fix the cause, and import the archive again")
+	err = errors.Join(err, x.Finish(), r.releaseQuota(), r.mergeMail(), r.afterExchange())
+	r.compareAnswers(pages)
+	if err != nil {
+		err = fault.Hint(fault.Errorf("user %s was imported, but: %w", r.result.User, err), "fix the cause, and import the archive again")
+		return errors.Join(err, r.result.Opened)
 	}
 	return fault.Wrap(r.remember(), "user %s was imported, but that was not recorded", r.result.User)
 }

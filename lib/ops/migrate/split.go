@@ -10,6 +10,7 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/answers"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/lifecycle"
 	"iwx/lib/ops/sites/ownership"
@@ -29,7 +30,12 @@ func (m *Split) Run(w await.Flags) (*Result, error) {
 	if m.IsDone() {
 		return &Result{}, m.finishSplit(m.site, w)
 	}
+	pages := answers.WatchFiles(m.ctx, m.server, m.site)
 	result, err := m.move(w)
+	if err == nil {
+		pages.Compare(m.ctx).Warn(m.server, "the original files and databases are still with account "+m.site.User+
+			"; copy what the site lacks from "+m.site.Dir)
+	}
 	return result, errors.Join(err, m.liftSuspension())
 }
 

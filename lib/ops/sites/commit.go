@@ -32,6 +32,7 @@ type Change struct {
 	Warnings []string            // what works and is mostly a mistake, in a sentence each
 	Restart  bool                // the change only restarts the sites, which needs neither Varnish nor Redis
 	Restores bool                // the caller fills the new databases afterwards
+	Publish  bool                // the administrator intends it to serve what has been protected
 
 	Content Content // of an imported account; nil for none
 
@@ -39,7 +40,7 @@ type Change struct {
 	databases    databaseChange
 	zoneNotes    []string
 	changedNames []string        // those that sites gain or give up
-	mayExpose    map[string]bool // by domain; see MayExpose
+	exchanged    map[string]bool // by domain; see ExchangeFiles
 }
 
 // Content fills the sites of a change before they are served. If the change fails, new homes and databases are
@@ -58,7 +59,7 @@ type Adoption struct {
 
 // Commit checks a change, applies it on this server, and then writes it to the state and the queue in one
 // transaction. It returns the id of the last queue entry. On an error it undoes everything; the next Lock
-// undoes what is left. awaited says that the caller waits for the nodes, so that they reload their web
+// undoes what is left. A change of settings that opens something is such an error. awaited says that the caller waits for the nodes, so that they reload their web
 // servers at once.
 func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue.OpID, err error) {
 	defer func(asked int) { ch.Specs = ch.Specs[:asked] }(len(ch.Specs))
@@ -76,6 +77,8 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	if err != nil {
 		return op, err
 	}
+	pages := e.watchAnswers(ctx, ch, before)
+
 	// Save the intent first, so that the change can be undone even after a crash.
 	intent, err := e.saveIntent(ctx, ch)
 	if err != nil {
@@ -86,9 +89,14 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 		ch.Rest = &site.Intent{At: intent.At, By: intent.By, Drops: drops}
 	}
 	watch := zonestate.WatchNames(ctx, e.Server, append(zoneDomains(&ch.SiteChange), ch.changedNames...)...)
-	if err = e.applyHere(ctx, ch, intent); err == nil {
-		op, err = e.Save(ctx, &ch.SiteChange)
+	if err := e.applyHere(ctx, ch, intent); err != nil {
+		return op, e.undo(ctx, err)
 	}
+	compared := pages.Compare(ctx)
+	if compared.Opened != nil && !ch.Publish {
+		return op, e.takeBack(ctx, compared.Opened)
+	}
+	op, err = e.Save(ctx, &ch.SiteChange)
 	if err != nil {
 		return op, e.undo(ctx, err)
 	}
@@ -101,16 +109,14 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	}
 	watch.Report(ctx, nil)
 	e.warnIfStopped(ctx)
-	e.WarnAll(slices.Concat(ch.Warnings, warnings, sessionWarnings, e.exposureWarnings(ch, before)))
+	e.WarnAll(slices.Concat(ch.Warnings, warnings, sessionWarnings))
+	compared.Warn(e.Server, "")
 	return op, errors.Join(e.dropRemoved(ctx, drops), e.applier.pruneCertificates(ctx))
 }
 
 // Check makes the checks of Commit, and returns its warnings. The change cannot be committed afterwards.
 func (e *Editor) Check(ctx context.Context, ch *Change) (warnings []string, err error) {
-	before, warnings, err := e.prepare(ctx, ch)
-	if err == nil {
-		warnings = append(warnings, e.exposureWarnings(ch, before)...)
-	}
+	_, warnings, err = e.prepare(ctx, ch)
 	return append(ch.Warnings, warnings...), err
 }
 
@@ -131,10 +137,10 @@ func (e *Editor) prepare(ctx context.Context, ch *Change) (before map[string]*st
 }
 
 // check fails if a DNS zone of the changed sites cannot be served, a server lacks software that they need, or they would
-// expose something. It returns warnings for lacks that do not stop the change. before has the sites before the change, by
-// domain.
+// publish an application's source. It returns warnings for lacks that do not stop the change. before has the sites before the
+// change, by domain.
 func (e *Editor) check(ctx context.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
-	if err := e.checkExposure(ch, before); err != nil {
+	if err := e.checkSourceStaysPrivate(ch, before); err != nil {
 		return nil, err
 	}
 	newZones, err := e.checkZones(ctx, ch, before)

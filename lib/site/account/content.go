@@ -156,14 +156,26 @@ func (c *Content) add(ctx context.Context, dir *os.File, relDir string, access [
 
 // FindSettings returns the texts of .htaccess and .user.ini in a document root, by relative path; see skim.
 func FindSettings(root string) (map[string]string, error) {
-	texts := map[string]string{}
-	return texts, skim(root, func(dir *os.File, relDir string, _ []fs.DirEntry) {
+	texts, _, err := Overview(root)
+	return texts, err
+}
+
+// Overview is FindSettings, and also returns the relative paths of the regular files that it has come across.
+func Overview(root string) (texts map[string]string, files []string, err error) {
+	texts = map[string]string{}
+	err = skim(root, func(dir *os.File, relDir string, entries []fs.DirEntry) {
 		for _, name := range SettingsFiles() {
 			if text := readSettings(dir, name); text != "" {
 				texts[path.Join(relDir, name)] = text
 			}
 		}
+		for _, e := range entries {
+			if e.Type().IsRegular() {
+				files = append(files, path.Join(relDir, e.Name()))
+			}
+		}
 	})
+	return texts, files, err
 }
 
 // FindSQLite returns the paths of an SQLite database in WAL mode below root, and of one in any mode, or ""; see skim.
@@ -200,9 +212,9 @@ func skim(root string, visit func(dir *os.File, relDir string, entries []fs.DirE
 			continue // it was replaced
 		}
 		entries, _ := dir.ReadDir(mostNames)
+		slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
 		visit(dir, dirs[n], entries)
 		dir.Close()
-		slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
 		for _, e := range entries {
 			if e.IsDir() && len(dirs) < mostDirs {
 				dirs = append(dirs, path.Join(dirs[n], e.Name()))

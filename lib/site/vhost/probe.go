@@ -40,20 +40,43 @@ func (s *Server) Probe(ctx context.Context) (string, error) {
 	if p.main == 0 {
 		return s.WhyStopped(ctx)
 	}
-	for _, listener := range p.listeners {
-		if listener.At.Port() != 80 {
-			continue
-		}
-		address := listener.At
-		if address.Addr().IsUnspecified() { // Apache's IPv6 listener takes IPv4 too, and nginx has one for each.
-			address = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 80)
-		}
-		if err := requestOptions(ctx, address); err != nil {
-			return fmt.Sprintf("%s does not answer requests at %s, so no sites are served", s.Name, address), ctx.Err()
-		}
-		break
+	address, listens := p.localAddress(80)
+	if !listens {
+		return "", nil
+	}
+	if err := requestOptions(ctx, address); err != nil {
+		return fmt.Sprintf("%s does not answer requests at %s, so no sites are served", s.Name, address), ctx.Err()
 	}
 	return "", nil
+}
+
+// LocalAddress returns where programs of this server reach a port of the web server. It fails if that does not listen there.
+func (s *Server) LocalAddress(port uint16) (netip.AddrPort, error) {
+	p, _, err := s.listenersOnly()
+	if err != nil {
+		return netip.AddrPort{}, err
+	}
+	if p.main == 0 {
+		return netip.AddrPort{}, fmt.Errorf("%s is not running", s.Name)
+	}
+	address, listens := p.localAddress(port)
+	if !listens {
+		return address, fmt.Errorf("%s does not listen on port %d", s.Name, port)
+	}
+	return address, nil
+}
+
+func (p *processes) localAddress(port uint16) (address netip.AddrPort, listens bool) {
+	for _, listener := range p.listeners {
+		if listener.At.Port() != port {
+			continue
+		}
+		if listener.At.Addr().IsUnspecified() { // Apache's IPv6 listener takes IPv4 too, and nginx has one for each.
+			return netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), port), true
+		}
+		return listener.At, true
+	}
+	return address, false
 }
 
 func requestOptions(ctx context.Context, address netip.AddrPort) error {

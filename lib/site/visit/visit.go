@@ -26,6 +26,7 @@ var ErrLoop = errors.New("it redirects in a loop")
 type Visitor struct {
 	Names  []string    // of the site, in lower case; "*.example.com" stands for every name below example.com
 	Header http.Header // is sent with every request
+	Keep   int         // bytes of the body that Answer.Start gets
 
 	// Dial connects to the server. secure is true for an https URL.
 	Dial func(ctx context.Context, secure bool) (net.Conn, error)
@@ -35,11 +36,12 @@ type Visitor struct {
 	Proxied bool
 }
 
-// Answer is a response without its body.
+// Answer is a response with at most the beginning of its body.
 type Answer struct {
 	URL    *url.URL // that was requested last
 	Status int
 	Header http.Header
+	Start  []byte // of the body; see Visitor.Keep
 }
 
 // Get requests one URL, and does not follow a redirect.
@@ -126,7 +128,8 @@ func (v *Visitor) request(ctx context.Context, address *url.URL, jar http.Cookie
 		return answer, err
 	}
 	defer response.Body.Close()
-	if response.ContentLength > 0 { // Otherwise the application logs a broken pipe. A stream might never end.
+	answer.Start, _ = io.ReadAll(io.LimitReader(response.Body, int64(v.Keep))) // A body that breaks off is just short.
+	if response.ContentLength > 0 {                                            // Otherwise the application logs a broken pipe. A stream might never end.
 		_, _ = io.CopyN(io.Discard, response.Body, maxBytes)
 	}
 	if jar != nil {

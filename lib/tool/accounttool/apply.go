@@ -19,9 +19,10 @@ import (
 )
 
 type applyVerb struct {
-	Delete bool     `help:"Delete the sites, databases, records and addresses that a list in the file lacks."`
-	DryRun bool     `help:"Show what would change, without changing anything."`
-	Share  []string `sep:"none" placeholder:"DOMAIN" complete:"site" help:"Allow an overlap with this name of another account; *.DOMAIN allows only names below it. May be repeated."`
+	Delete  bool     `help:"Delete the sites, databases, records and addresses that a list in the file lacks."`
+	Publish bool     `help:"Proceed even if visitors then get something that was protected."`
+	DryRun  bool     `help:"Show what would change, without changing anything."`
+	Share   []string `sep:"none" placeholder:"DOMAIN" complete:"site" help:"Allow an overlap with this name of another account; *.DOMAIN allows only names below it. May be repeated."`
 	cli.Yes
 	await.Flags
 	cli.Output
@@ -43,6 +44,7 @@ func (v *applyVerb) Run(c *cli.Context, server *local.Server) (err error) {
 		{Name: "fields", Value: func(r stepRow) any { return r.Fields }, OmitIfEmpty: true},
 	}}
 	o := accounts.Options{DryRun: v.DryRun, Await: v.Wanted(), ConfirmMail: func() error { return c.Confirm(v.Yes.Yes, accounts.FirstMail) }}
+	o.Publish = v.Publish
 	if o.Share, err = site.ParseAliases("", v.Share); err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/ops/backup"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/answers"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/queue"
 	"iwx/lib/site"
@@ -133,6 +134,7 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 			return err
 		}
 	}
+	defer v.watchAnswers(c, server, s)()
 	switch s = r.Resolved(s); {
 	case v.Until != "":
 		var until time.Time
@@ -154,6 +156,23 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 		sites.Verify(c, server, s)
 	}
 	return cmp.Or(err, v.finish(c, server, r, ofUser(s)))
+}
+
+// watchAnswers asks the web server about the sites of the user of s, if the restore can change them. It returns the function
+// that asks again, and warns of what has been opened or broken.
+func (v *Restore) watchAnswers(c *cli.Context, server *local.Server, s *site.Site) (compare func()) {
+	if v.DryRun || v.To != "" || !v.Replace && v.Path == "" {
+		return func() {}
+	}
+	list, _ := sites.OfUser(c, server, s) // The restore reports an error, and s is always in the list.
+	pages := answers.WatchFiles(c, server, list...)
+	return func() {
+		wayBack := "to go back, use the previous files and dumps that are named above"
+		if !v.Replace {
+			wayBack = "to go back, delete the restored files"
+		}
+		pages.Compare(c).Warn(server, wayBack)
+	}
 }
 
 // finish restarts the sites whose files were exchanged, and empties the page caches of the others that may have changed.

@@ -13,6 +13,7 @@ import (
 
 type editVerb struct {
 	plan.Edit
+	Publish bool `help:"Proceed even if visitors then get something that was protected."`
 	await.Flags
 	Domain string `arg:"" complete:"site" help:"The site's domain name."`
 }
@@ -20,6 +21,7 @@ type editVerb struct {
 // Run changes the settings that the flags name, and renders the site's virtual host again.
 func (v *editVerb) Run(c *cli.Context, server *local.Server) error {
 	return cascade.Edit(c, server, v.Domain, "changed site", v.Flags, func(p *plan.Plan, s *site.Site) error {
+		p.Change.Publish = v.Publish
 		return p.Edit(s, &v.Edit)
 	})
 }

@@ -105,9 +105,7 @@ func (v *programDeleteVerb) Run(c *cli.Context, server *local.Server) error {
 		if err != nil {
 			return err
 		}
-		if v.Publish {
-			p.Change.MayExpose(s.Domain)
-		}
+		p.Change.Publish = v.Publish
 		s.Programs = slices.Delete(s.Programs, i, i+1)
 		return nil
 	})

@@ -17,15 +17,15 @@ import (
 
 type programSetVerb struct {
 	programArgs
-	Web            bool           `help:"Send the site's requests to this program, which listens on the port in the variable PORT."`
-	Dir            string         `placeholder:"DIR" help:"Working directory, relative to the site's directory (default: the document root)."`
-	EnvFile        string         `placeholder:"FILE" help:"File with variables, relative to the site's directory, or none."`
-	Static         []string       `placeholder:"[PATH=]DIR" sep:"none" help:"Directory that the web server serves itself at the URL path PATH, or none (repeatable)."`
-	Copies         *int           `placeholder:"N" help:"Number of copies of a worker in the whole cluster (default: 1)."`
-	StopTimeout    *time.Duration `placeholder:"TIME" help:"Time to finish its work before it is killed (default: 1m)."`
-	StopFirst      *bool          `negatable:"" help:"Stop the old release of a web application before starting the new one."`
-	IgnoreHtaccess bool           `help:"Proceed even if passwords or access rules in .htaccess stop applying."`
-	Command        cli.Argv       `arg:"" optional:"" passthrough:"partial" complete:"command" help:"The command and its arguments, after -- (default: the current one)."`
+	Web         bool           `help:"Send the site's requests to this program, which listens on the port in the variable PORT."`
+	Dir         string         `placeholder:"DIR" help:"Working directory, relative to the site's directory (default: the document root)."`
+	EnvFile     string         `placeholder:"FILE" help:"File with variables, relative to the site's directory, or none."`
+	Static      []string       `placeholder:"[PATH=]DIR" sep:"none" help:"Directory that the web server serves itself at the URL path PATH, or none (repeatable)."`
+	Copies      *int           `placeholder:"N" help:"Number of copies of a worker in the whole cluster (default: 1)."`
+	StopTimeout *time.Duration `placeholder:"TIME" help:"Time to finish its work before it is killed (default: 1m)."`
+	StopFirst   *bool          `negatable:"" help:"Stop the old release of a web application before starting the new one."`
+	Publish     bool           `aliases:"ignore-htaccess" help:"Proceed even if visitors then get something that was protected."`
+	Command     cli.Argv       `arg:"" optional:"" passthrough:"partial" complete:"command" help:"The command and its arguments, after -- (default: the current one)."`
 }
 
 // shellSyntax matches the assignment of a variable, and a whole command line in one argument.
@@ -41,9 +41,7 @@ func (v *programSetVerb) Run(c *cli.Context, server *local.Server) error {
 			"pass each argument separately, and set variables with --env-file or env: -- env NODE_ENV=production npm start")
 	}
 	err := v.edit(c, server, "set", func(p *plan.Plan, s *site.Site) error {
-		if v.IgnoreHtaccess {
-			p.Change.MayExpose(s.Domain)
-		}
+		p.Change.Publish = v.Publish
 		if err := v.put(c, s); err != nil {
 			return err
 		}

@@ -224,6 +224,7 @@ func finish(c *cli.Context, importer *migrate.Importer, w await.Flags) error {
 type cloneVerb struct {
 	User    string `placeholder:"NAME" help:"Name of the copy's user (default: derived from its domain)."`
 	Replace bool   `help:"Refresh an earlier copy: replace its files and databases, keeping their current state."`
+	Publish bool   `help:"With --replace, keep the copy online even if visitors then get something that was protected."`
 	DryRun  bool   `help:"Show what would be done, without changing anything."`
 	await.Flags
 	cli.Output
@@ -240,7 +241,7 @@ func (v *cloneVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	options := migrate.Options{User: v.User, Again: v.Replace, Options: accounts.Options{Await: v.Wanted(), DryRun: v.DryRun}}
+	options := migrate.Options{User: v.User, Again: v.Replace, Options: accounts.Options{Await: v.Wanted(), DryRun: v.DryRun, Publish: v.Publish}}
 	importer, err := migrate.New(c, server, options)
 	if err != nil {
 		return err
@@ -255,7 +256,7 @@ func (v *cloneVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	return preview.Run(c, v.Output, v.DryRun, steps, func() error {
 		report(c, result, "copied site "+row.Domain+" to "+result.Sites[0].Domain+", user "+result.User)
-		return finish(c, importer, v.Flags)
+		return errors.Join(result.Opened, finish(c, importer, v.Flags))
 	})
 }
 

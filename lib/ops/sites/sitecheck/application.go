@@ -18,12 +18,9 @@ import (
 	"iwx/lib/sys/lists"
 )
 
-// BypassedHint says what protects a web application instead of .htaccess.
-const BypassedHint = "move passwords and address checks into the application, deny paths with iwx-site edit --close, and remove the rules"
-
-// Bypassed returns the passwords and access rules in .htaccess that do not hold for a site's web application. It looks
+// bypassed returns the passwords and access rules in .htaccess that do not hold for a site's web application. It looks
 // in the document root and the static directories, and names files relative to the site's directory.
-func Bypassed(root string, s *site.Site) []string {
+func bypassed(root string, s *site.Site) []string {
 	application := s.WebApplication()
 	if application == nil {
 		return nil
@@ -49,11 +46,6 @@ func Bypassed(root string, s *site.Site) []string {
 		}
 	}
 	return found
-}
-
-// DescribeBypassed turns the result of Bypassed into a sentence.
-func DescribeBypassed(rules []string) string {
-	return "passwords and access rules in .htaccess do not apply to a web application: " + human.JoinAtMost(rules, 3)
 }
 
 // CheckStatic fails if a static directory is missing, or leads to where the web server must not or cannot read. Only the
@@ -111,8 +103,10 @@ func checkApplication(root string, s *site.Site) []condition.Condition {
 		return nil
 	}
 	var list []condition.Condition
-	if rules := Bypassed(root, s); rules != nil {
-		list = append(list, siteWarning(s, "open", DescribeBypassed(rules), BypassedHint))
+	if rules := bypassed(root, s); rules != nil {
+		detail := "passwords and access rules in .htaccess do not apply to a web application: " + human.JoinAtMost(rules, 3)
+		hint := "move passwords and address checks into the application, deny paths with iwx-site edit --close, and remove the rules"
+		list = append(list, siteWarning(s, "open", detail, hint))
 	}
 	for _, static := range application.StaticDirectories() {
 		if err := CheckStatic(root, s, static); err != nil {

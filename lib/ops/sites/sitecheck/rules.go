@@ -11,6 +11,7 @@ import (
 	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
 	"iwx/lib/local"
+	"iwx/lib/ops/sites/answers"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/queue"
 	"iwx/lib/site"
@@ -100,6 +101,10 @@ func checkRules(ctx context.Context, server *local.Server, domain string) (list 
 		}
 		if row.Deleted || row.Suspended || domain != "" && row.Domain != domain || ctx.Err() != nil {
 			continue
+		}
+		for _, url := range answers.PublicVariables(ctx, server, &row.Site) {
+			hint := "move it to " + site.HomeName + ", change its secrets, and run iwx-site program set with --env-file"
+			list = append(list, siteWarning(&row.Site, "open", "visitors can download the variables file at "+url, hint))
 		}
 		if !row.ServesFiles() {
 			list = append(list, checkApplication(server.Root, &row.Site)...)

@@ -1,0 +1,58 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"iwx/lib/archive/reconcile"
+	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites/answers"
+	"iwx/lib/ops/sites/cascade"
+	"iwx/lib/ops/sites/plan"
+	"iwx/lib/site"
+	"iwx/lib/sys/fault"
+)
+
+// watchAnswers asks the web server about the sites that a planned run refreshes. It returns nil if there is nothing to compare.
+// The dry run of a clone notes what the copy would open.
+func (r *run) watchAnswers() *answers.Watch {
+	switch {
+	case !r.result.Refreshed || r.moving:
+		return nil
+	case !r.DryRun:
+		return answers.WatchFiles(r.ctx, r.server, r.planned.Before...)
+	case r.op != reconcile.Clone || r.Publish || len(r.planned.Before) == 0:
+		return nil
+	}
+	copied := r.planned.Before[0]
+	if why := answers.Predict(r.ctx, r.server, copied, r.original); why != "" {
+		r.result.Items.Add("suspend", "site", copied.Domain, why+"; to keep the copy online anyway, add --publish")
+	}
+	return nil
+}
+
+// compareAnswers warns of what a refresh has opened or broken. A copy in which it has opened something is suspended instead.
+func (r *run) compareAnswers(pages *answers.Watch) {
+	compared := pages.Compare(r.ctx)
+	if r.op == reconcile.Clone && compared.Opened != nil && !r.Publish {
+		r.result.Opened = r.suspendOpened(compared.Opened[0])
+		compared.Opened = nil
+	}
+	compared.Warn(r.server, "to go back, use the previous files in "+r.replaced+", and the dumps beside that directory")
+}
+
+// suspendOpened takes a copy offline, even after an interrupt, and returns the error that says why.
+func (r *run) suspendOpened(opened answers.Finding) error {
+	flags := await.Flags{Asked: true, Timeout: time.Minute}
+	err := cascade.Edit(context.WithoutCancel(r.ctx), r.server, opened.Domain, "suspended site", flags, func(_ *plan.Plan, s *site.Site) error {
+		s.SetSuspended(true)
+		return nil
+	})
+	if err != nil {
+		return errors.Join(fault.New(fault.Failed, "%s", opened), fault.Errorf("cannot suspend it on all servers: %w", err))
+	}
+	return fault.Hint(fault.New(fault.Failed, "%s, so it has been suspended", opened),
+		"its previous .htaccess files are in %s; put their rules back, and then run: iwx-site resume %s\n"+
+			"if visitors are meant to get it, resume the site as it is, and add --publish next time", r.replaced, opened.Domain)
+}

@@ -1,0 +1,90 @@
+package answers
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"iwx/lib/site"
+	"iwx/lib/sys/lists"
+)
+
+// siteWith returns a site whose document root has these files.
+func siteWith(t *testing.T, files map[string]string) *site.Site {
+	s := &site.Site{Domain: "a.example"}
+	s.SetDir(t.TempDir())
+	for name, text := range files {
+		name = filepath.Join(s.Root, name)
+		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return s
+}
+
+func pathsOf(targets []*target) []string {
+	return lists.Map(targets, func(t *target) string { return t.newPath })
+}
+
+func TestTargets(t *testing.T) {
+	s := siteWith(t, map[string]string{
+		".htaccess": "<Files login.php>\nRequire valid-user\n</Files>\n" +
+			"RewriteCond %{REQUEST_URI} \\.zip$\nRewriteRule ^downloads/ - [F]\n",
+		"login.php": "x", "index.php": "x", "logo.png": "x",
+		"downloads/a.png": "x", "downloads/b.gif": "x", "downloads/c.zip": "x",
+		"jobs/.htaccess": "Deny from all\n", "jobs/send.php": "x", "jobs/.secret": "x",
+	})
+	got := pathsOf(findTargets(t.Context(), "", s, s))
+	want := []string{"/", "/jobs/", "/login.php", "/downloads/c.zip", "/downloads/a.png"} // The job is never run.
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestTargetsAreBounded(t *testing.T) {
+	files := map[string]string{}
+	for i := range 250 {
+		files[fmt.Sprint(i, "/.htaccess")], files[fmt.Sprint(i, "/dump.sql")] = "Deny from all\n", "x"
+	}
+	s := siteWith(t, files)
+	if got := len(findTargets(t.Context(), "", s, s)); got != 1+maxDirectories+maxFiles {
+		t.Errorf("got %d targets", got)
+	}
+}
+
+func TestProxiesToOtherHostsAreNotAsked(t *testing.T) {
+	for target, asked := range map[string]bool{
+		"": true, "unix:/run/app.sock": true, "http://127.0.0.1:3000": true, "http://[::1]:3000": true, "http://localhost": true,
+		"http://192.0.2.7:3000": false, "https://app.example": false,
+	} {
+		s := &site.Site{Settings: site.Settings{Proxy: target}}
+		if why := whyNotAsked(s); (why == nil) != asked {
+			t.Errorf("%q: %v", target, why)
+		}
+	}
+}
+
+func TestOnlyProtectedURLsAreOpened(t *testing.T) {
+	served := reply{status: 200, served: true}
+	for _, c := range []struct {
+		target
+		opened bool
+	}{
+		{target{kind: frontPage, was: reply{status: 401}, is: served}, true},
+		{target{kind: frontPage, was: reply{status: 403}, is: served}, false},              // It has got an index file.
+		{target{kind: deniedFile, was: reply{status: 404}, is: served}, true},              // The document root has moved.
+		{target{kind: guardedFile, was: reply{status: 404}, is: served}, false},            // The rule may be about robots.
+		{target{kind: deniedFile, was: reply{status: 500}, is: served}, false},             // The site was broken.
+		{target{kind: deniedFile, was: reply{status: 403}, is: reply{status: 200}}, false}, // The answer is not the file.
+		{target{kind: deniedFile, was: served, is: served}, false},
+	} {
+		if c.isOpened() != c.opened {
+			t.Errorf("%+v", c)
+		}
+	}
+}

@@ -1,0 +1,298 @@
+package answers
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/site/webconf"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
+)
+
+// The limits of one site's list.
+const (
+	maxDirectories = 20
+	maxFiles       = 20
+	filesPerRule   = 2
+	maxRules       = 200  // that are matched against files
+	maxCandidates  = 5000 // files that they are matched against
+)
+
+// kind says why a URL is requested.
+type kind int
+
+const (
+	frontPage   kind = iota
+	guardedPage      // a directory with a password or an access rule, or a script with a password of its own
+	guardedFile      // a rule may deny it, depending on the request
+	deniedFile       // a rule denies it to everybody, or it has the variables of a program
+	newSecret        // it has the variables of a program from now on
+)
+
+// target is something that is requested before and after a change. Its URL differs if the document root moves.
+type target struct {
+	kind             kind
+	oldPath, newPath string
+	was, is          reply
+}
+
+func (t *target) isFile() bool { return t.kind >= guardedFile }
+
+func (t *target) wasWorking() bool { return t.kind == frontPage && t.was.works() }
+
+func (t *target) wasProtected() bool {
+	switch t.kind {
+	case newSecret:
+		return true
+	case frontPage: // Status 403 usually means that it has no index file.
+		return t.was.status == http.StatusUnauthorized
+	case deniedFile:
+		return t.was.status != 0 && t.was.status < http.StatusInternalServerError && !t.was.served
+	}
+	return t.was.status == http.StatusUnauthorized || t.was.status == http.StatusForbidden
+}
+
+func (t *target) isOpened() bool { return t.wasProtected() && t.is.served }
+
+// whyUnknown returns an error if the replies do not show whether something has been opened.
+func (t *target) whyUnknown() error {
+	switch {
+	case t.was.err != nil:
+		return t.was.err
+	case !t.wasProtected():
+		return nil
+	case t.is.status >= http.StatusInternalServerError:
+		return fmt.Errorf("it answers with status %d", t.is.status)
+	}
+	return t.is.err
+}
+
+// mount is a directory whose files have URLs.
+type mount struct {
+	url, dir string // dir is a real path
+}
+
+// layout has the mounts of a site: its web application's static directories, and last its document root.
+type layout []mount
+
+func layoutOf(root string, s *site.Site) (l layout) {
+	var served []site.Static
+	if application := s.WebApplication(); application != nil {
+		served = application.StaticDirectories()
+	}
+	for _, static := range append(served, site.Static{Path: "/", Directory: s.RelativeRoot()}) {
+		if dir := realPath(root, s, static.Directory); dir != "" {
+			l = append(l, mount{url: static.Path, dir: dir})
+		}
+	}
+	return l
+}
+
+// realPath resolves the links in a path that is relative to a site's directory. It returns "" if they dangle or leave the site.
+func realPath(root string, s *site.Site, name string) string {
+	top, _ := filepath.EvalSymlinks(filepath.Join("/", root, s.Dir)) // If this fails, so does the next step.
+	resolved, err := filepath.EvalSymlinks(filepath.Join("/", root, s.Dir, name))
+	if err != nil || !host.Within(resolved, top) {
+		return ""
+	}
+	return resolved
+}
+
+// pathOf returns the URL path of a file, or "" if it has none.
+func (l layout) pathOf(file string) string {
+	for _, m := range l {
+		if host.Within(file, m.dir) {
+			return path.Join(m.url, strings.TrimPrefix(file, m.dir))
+		}
+	}
+	return ""
+}
+
+// fileAt returns the real path of the file that a URL path of a site stands for, or "".
+func fileAt(root string, s *site.Site, urlPath string) string {
+	if application := s.WebApplication(); application != nil {
+		for _, static := range application.StaticDirectories() {
+			if host.Within(urlPath, static.Path) {
+				return realPath(root, s, path.Join(static.Directory, strings.TrimPrefix(urlPath, static.Path)))
+			}
+		}
+	}
+	return realPath(root, s, path.Join(s.RelativeRoot(), urlPath))
+}
+
+// variablesFiles returns the real paths of the variables files of a site's programs.
+func variablesFiles(root string, s *site.Site) (files []string) {
+	for _, p := range s.Programs {
+		if p.EnvFile == "" {
+			continue
+		}
+		if file := realPath(root, s, p.EnvFile); file != "" {
+			files = lists.AppendNew(files, file)
+		}
+	}
+	return files
+}
+
+// newVariables returns the variables files that have a URL, and that no program has used before.
+func newVariables(root string, before, after *site.Site) (list []*target) {
+	added := *after
+	added.Programs = lists.Filter(after.Programs, func(p site.Program) bool {
+		return !slices.ContainsFunc(before.Programs, func(old site.Program) bool { return old.EnvFile == p.EnvFile })
+	})
+	for _, file := range variablesFiles(root, &added) {
+		if urlPath := layoutOf(root, after).pathOf(file); urlPath != "" {
+			list = append(list, &target{kind: newSecret, newPath: urlPath})
+		}
+	}
+	return list
+}
+
+// search collects the targets of a site.
+type search struct {
+	old, new layout
+	reopened []*regexp.Regexp // the patterns that the administrator has stopped closing
+	seen     map[string]bool  // by URL path
+	pages    []*target
+	files    []*target
+}
+
+// findTargets returns the front page of a site, and a bounded list of what seems to be protected.
+func findTargets(ctx context.Context, root string, before, after *site.Site) []*target {
+	s := &search{old: layoutOf(root, before), new: layoutOf(root, after), seen: map[string]bool{}}
+	var closed []*regexp.Regexp
+	for _, pattern := range before.Closed {
+		re := webconf.Compile(pattern)
+		if re != nil && slices.Contains(after.Closed, pattern) {
+			closed = append(closed, re)
+		} else if re != nil {
+			s.reopened = append(s.reopened, re)
+		}
+	}
+	for _, file := range variablesFiles(root, before) {
+		s.add(&s.files, deniedFile, file, "")
+	}
+	var docroots []string
+	for _, version := range []*site.Site{before, after} {
+		docroot := realPath(root, version, version.RelativeRoot())
+		if docroot != "" && version.ServesFiles() {
+			docroots = lists.AppendNew(docroots, docroot)
+		}
+	}
+	for _, docroot := range docroots {
+		s.scan(ctx, docroot, closed)
+	}
+	slices.SortStableFunc(s.pages, func(a, b *target) int { return cmp.Compare(len(a.newPath), len(b.newPath)) })
+	front := &target{kind: frontPage, oldPath: "/", newPath: "/"}
+	return slices.Concat([]*target{front}, s.pages[:min(len(s.pages), maxDirectories)], s.files[:min(len(s.files), maxFiles)])
+}
+
+// add adds a file or a directory to a list, unless it has no URL after the change. suffix ends its URL path.
+func (s *search) add(list *[]*target, k kind, file, suffix string) {
+	newPath := s.new.pathOf(file)
+	if newPath == "" || s.seen[newPath] {
+		return
+	}
+	s.seen[newPath] = true
+	t := &target{kind: k}
+	t.newPath = strings.TrimSuffix(newPath, suffix) + suffix
+	t.oldPath = strings.TrimSuffix(cmp.Or(s.old.pathOf(file), newPath), suffix) + suffix
+	if !slices.ContainsFunc(s.reopened, func(re *regexp.Regexp) bool { return re.MatchString(t.oldPath) }) {
+		*list = append(*list, t)
+	}
+}
+
+var (
+	// valuable matches the files that are requested first.
+	valuable = input.Pattern(`(?i)\.(sql|dump|zip|t?gz|tar|xz|bz2|zst|7z|rar|sqlite\d?|db|env|log|ini|conf|cfg|ya?ml|pem|key|csv)$`)
+
+	// script matches the files that a request might run, which could have any effect.
+	script = input.Pattern(`(?i)\.(ph(p\d*|tml|ar|t)|inc|f?cgi|p[lmy]|rb|sh|lua|shtml)(\.|$)`)
+)
+
+// scan adds what the rules in a document root apply to. closed has the patterns of site.Settings.Closed.
+func (s *search) scan(ctx context.Context, docroot string, closed []*regexp.Regexp) {
+	settings, names, err := account.Overview(docroot)
+	if err != nil {
+		return // The front page shows that.
+	}
+	var candidates, scripts []string
+	for _, name := range names {
+		switch {
+		case strings.Contains("/"+name, "/."), s.new.pathOf(path.Join(docroot, name)) == "": // No site serves hidden files.
+		case script().MatchString(name):
+			scripts = append(scripts, "/"+name)
+		default:
+			candidates = append(candidates, "/"+name)
+		}
+	}
+	candidates = valuableFirst(candidates, func(name string) string { return name })
+	candidates = candidates[:min(len(candidates), maxCandidates)]
+
+	known := len(s.files)
+	for _, re := range closed {
+		s.addSamples(deniedFile, docroot, candidates, re)
+	}
+	rules := lists.Filter(webconf.Rules(settings), func(r webconf.Rule) bool { return !strings.HasPrefix(r.Name, "php_") })
+	slices.SortStableFunc(rules, func(a, b webconf.Rule) int { return strings.Count(a.File, "/") - strings.Count(b.File, "/") })
+	for i, rule := range rules {
+		if rule.CoversDirectory() {
+			s.add(&s.pages, guardedPage, path.Join(docroot, path.Dir(rule.File)), "/")
+		}
+		if i >= maxRules || ctx.Err() != nil {
+			continue
+		}
+		scope := webconf.Compile(rule.Scope)
+		if scope == nil {
+			continue
+		}
+		if rule.Pattern != "" {
+			s.addSamples(deniedFile, docroot, candidates, scope)
+			continue
+		}
+		s.addSamples(guardedFile, docroot, candidates, scope)
+		if rule.AsksForPassword() && !rule.CoversDirectory() { // It is meant for people, as on a login page.
+			s.addScript(docroot, scripts[:min(len(scripts), maxCandidates)], scope)
+		}
+	}
+	copy(s.files[known:], valuableFirst(s.files[known:], func(t *target) string { return t.newPath }))
+}
+
+// addSamples adds the first few files that match, each with another extension.
+func (s *search) addSamples(k kind, docroot string, candidates []string, scope *regexp.Regexp) {
+	samples := map[string]string{}
+	for _, name := range candidates {
+		if len(samples) == filesPerRule {
+			break
+		}
+		if samples[path.Ext(name)] == "" && scope.MatchString(name) {
+			samples[path.Ext(name)] = name
+		}
+	}
+	for _, name := range slices.Sorted(maps.Values(samples)) {
+		s.add(&s.files, k, path.Join(docroot, name), "")
+	}
+}
+
+// addScript adds the script that a rule is about, if there is only one.
+func (s *search) addScript(docroot string, scripts []string, scope *regexp.Regexp) {
+	matching := lists.Filter(scripts, scope.MatchString)
+	if len(matching) == 1 {
+		s.add(&s.pages, guardedPage, path.Join(docroot, matching[0]), "")
+	}
+}
+
+func valuableFirst[T any](list []T, nameOf func(T) string) []T {
+	groups := lists.Group(list, func(item T) bool { return valuable().MatchString(path.Ext(nameOf(item))) })
+	return slices.Concat(groups[true], groups[false])
+}
