@@ -136,7 +136,7 @@ func (s server) uses(ctx context.Context, name string) bool {
 
 func (s server) web() (list []service) {
 	for _, web := range vhost.Find(s.Root) {
-		if web.HasSites() {
+		if web.HasSites() && s.startsAtBoot(web.Name) { // An administrator disables it on a server that gets no visitors.
 			list = append(list, s.listening(web.Name, service{loss: "this server serves no sites"}))
 		}
 	}

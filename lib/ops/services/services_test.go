@@ -3,6 +3,7 @@ package services
 import (
 	"context"
 	"log/slog"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,11 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailitem"
 	"iwx/lib/ops/appliers"
+	"iwx/lib/site/vhost"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
@@ -165,12 +169,37 @@ func TestUnitsThatMayBeStopped(t *testing.T) {
 	m.expect("postfix: postfix@-.service is stopped", "dovecot: dovecot.socket is stopped")
 }
 
+func TestDisabledWebServer(t *testing.T) {
+	m := newMachine(t, cluster.RoleNode, cluster.KindWeb)
+	m.link("etc/apache2/apache2.conf")
+	must(t, atomicfile.WriteWithDir(vhost.Find(m.Root)[0].File("names"), nil, 0o644))
+	m.set("apache2.service", "inactive")
+	m.expect()
+	m.link("etc/systemd/system/multi-user.target.wants/apache2.service")
+	m.expect("apache2: apache2.service is stopped")
+}
+
+func TestPackageUpgrade(t *testing.T) {
+	m := newMachine(t, cluster.RoleNode, mailitem.Kind)
+	m.link("var/lib/dpkg/lock")
+	lock, err := os.OpenFile(filepath.Join(m.Root, "var/lib/dpkg/lock"), os.O_RDWR, 0)
+	must(t, err)
+	// Unlike dpkg's kind of lock, this one also conflicts within a process.
+	must(t, unix.FcntlFlock(lock.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK}))
+	m.set("postfix.service", "inactive")
+	m.expect()
+	must(t, lock.Close())
+	m.expect("postfix: postfix.service is stopped")
+}
+
 func TestOnlyAnOwnDatabaseCounts(t *testing.T) {
 	m := newMachine(t, cluster.RoleManager)
 	m.link("etc/systemd/system/multi-user.target.wants/mariadb.service")
 	m.set("mariadb.service", "inactive")
 	m.Config.Database.Server = "127.0.0.9"
 	m.expect()
+	m.Identity.Address = netip.MustParseAddr("127.0.0.9")
+	m.expect("mariadb: mariadb.service is stopped")
 }
 
 func TestEnterpriseLinuxHasOtherNames(t *testing.T) {
