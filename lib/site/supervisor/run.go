@@ -155,7 +155,12 @@ func (s *Supervisor) end(svc *service, r *run) {
 	}
 	r.stopped, r.ended = true, s.Now()
 	if p := r.process; p != nil && (s.retirePHP(svc, r) || p.Signal(r.quit) == nil) {
-		r.kill = time.AfterFunc(cmp.Or(r.grace, drainLimit), func() { _ = p.Kill() })
+		domain, program := svc.site.Domain, svc.Program()
+		r.kill = time.AfterFunc(cmp.Or(r.grace, drainLimit), func() {
+			if p.Kill() == nil {
+				s.Log.Warn("cut the last requests or jobs of a program that was told to stop", "site", domain, "program", program)
+			}
+		})
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -19,7 +20,7 @@ import (
 // ends those that are too old or in the way. The kernel's counters tell which of them still transfer something, whatever
 // the protocol and the site's template. iwx-vhosts(7) states these limits.
 const (
-	quietLimit    = 10 * time.Minute // An old process ends after so long without a transfer.
+	quietLimit    = 10 * time.Minute // An old process ends after so long without a transfer, unless a request may take longer.
 	transferLimit = 6 * time.Hour    // It ends at this age in any case.
 	transferGrace = 10 * time.Minute // From this age, it gives way to a reload in spite of its transfers.
 	starvedLimit  = 3 * time.Second  // Visitors wait so long for a slot of Apache before an old process gives up its own.
@@ -48,7 +49,7 @@ func (s *Server) room(p *processes) room {
 // IsCrowded reports whether the server has so many old processes that it should not be reloaded yet. EndOld makes room.
 // If the processes cannot be examined, nothing is held up, and EndOld returns the error.
 func (s *Server) IsCrowded() bool {
-	p, err := s.processes()
+	p, err := s.processes(s.readHistory())
 	return err == nil && len(p.old) > 0 && len(p.old) >= s.room(&p).old
 }
 
@@ -60,6 +61,24 @@ type history struct {
 	Processes []*aging          `json:"processes"`
 }
 
+func (s *Server) readHistory() *history {
+	var h history
+	if atomicfile.ReadJSON(s.aging, &h) != nil {
+		return &history{} // Without it, the processes only get more time.
+	}
+	return &h
+}
+
+// find returns the history of a process, or nil.
+func (h *history) find(id string) *aging {
+	for _, a := range h.Processes {
+		if a.ID == id {
+			return a
+		}
+	}
+	return nil
+}
+
 // aging is the history of one old process.
 type aging struct {
 	oldProcess `json:"-"`
@@ -68,6 +87,8 @@ type aging struct {
 	Since    time.Time `json:"since"`             // when it was first seen to be old
 	Transfer time.Time `json:"transfer,omitzero"` // when it last had one
 	Ended    bool      `json:"ended,omitempty"`   // it has been sent a signal
+
+	LongestWait time.Duration `json:"longest_wait,omitempty"` // see Server.longestWait; 0 until it has been quiet for quietLimit
 }
 
 func (a *aging) age(now time.Time) time.Duration { return wait.Ago(a.Since, now) }
@@ -80,6 +101,8 @@ type Ending struct {
 	PID    int
 	Age    time.Duration
 	Reason string
+
+	Connections int // of visitors, which were cut
 }
 
 // Pressure is what EndOld has to know besides the processes.
@@ -92,25 +115,19 @@ type Pressure struct {
 // EndOld ends the old processes that have reached a limit, and returns them. One process at a time calls it, about once a
 // second.
 func (s *Server) EndOld(pressure Pressure) ([]Ending, error) {
-	p, err := s.processes()
+	h := s.readHistory()
+	p, err := s.processes(h)
 	if err != nil {
 		return nil, err
 	}
 	if len(p.old) == 0 {
 		return nil, atomicfile.Remove(s.aging)
 	}
-	var h history
-	if atomicfile.ReadJSON(s.aging, &h) != nil {
-		h = history{} // Without it, the processes only get more time.
-	}
 	h.follow(p.old, pressure.Now)
 	if wait.Since(h.Sampled, pressure.Now) >= sampleEvery {
-		connections, err := sockets.ConnectedTCP()
-		if err != nil {
-			return nil, err
-		}
-		h.sample(connections, pressure.Now)
+		h.sample(p.connections, pressure.Now)
 	}
+	h.noteLongestWait(sync.OnceValue(s.longestWait), pressure.Now)
 	room := s.room(&p)
 	h.noteStarving(room.slots > 0 && len(p.old)+p.current >= room.slots && len(p.old) > room.slots/2 && p.hasBacklog(), pressure.Now)
 
@@ -140,16 +157,16 @@ func sendSignal(pid int, which syscall.Signal) error {
 
 // follow adds the processes that have become old, and forgets those that are gone.
 func (h *history) follow(old []oldProcess, now time.Time) {
-	known := h.Processes
-	h.Processes = nil
+	var present []*aging
 	for _, process := range old {
-		a := &aging{ID: process.id, Since: now}
-		if i := slices.IndexFunc(known, func(k *aging) bool { return k.ID == process.id }); i >= 0 {
-			a = known[i]
+		a := h.find(process.id)
+		if a == nil {
+			a = &aging{ID: process.id, Since: now}
 		}
 		a.oldProcess = process
-		h.Processes = append(h.Processes, a)
+		present = append(present, a)
 	}
+	h.Processes = present
 }
 
 // sample notes which processes have had a transfer since the previous sample.
@@ -159,10 +176,7 @@ func (h *history) sample(connections map[uint32]sockets.TCP, now time.Time) {
 	moved := map[uint32]uint64{}
 	for _, a := range h.Processes {
 		for _, inode := range a.connections {
-			connection, open := connections[inode]
-			if !open {
-				continue
-			}
+			connection := connections[inode]
 			before, seen := h.Moved[inode]
 			if connection.Unsent > 0 || seen && connection.Moved >= before+enough {
 				a.Transfer = now
@@ -171,6 +185,15 @@ func (h *history) sample(connections map[uint32]sockets.TCP, now time.Time) {
 		}
 	}
 	h.Sampled, h.Moved = now, moved
+}
+
+// noteLongestWait tells each process that has reached quietLimit how long a request may take.
+func (h *history) noteLongestWait(longest func() time.Duration, now time.Time) {
+	for _, a := range h.Processes {
+		if a.LongestWait == 0 && a.quiet(now) >= quietLimit {
+			a.LongestWait = longest()
+		}
+	}
 }
 
 func (h *history) noteStarving(starving bool, now time.Time) {
@@ -191,7 +214,7 @@ func (h *history) choose(limit int, pressure Pressure) (endings []Ending) {
 		for _, a := range left[:max(count, 0)] {
 			if due(a) {
 				a.Ended = true
-				endings = append(endings, Ending{PID: a.pid, Age: a.age(now), Reason: reason})
+				endings = append(endings, Ending{PID: a.pid, Age: a.age(now), Reason: reason, Connections: len(a.connections)})
 			}
 		}
 		left = slices.DeleteFunc(left, func(a *aging) bool { return a.Ended })
@@ -203,7 +226,7 @@ func (h *history) choose(limit int, pressure Pressure) (endings []Ending) {
 	slices.SortFunc(left, func(a, b *aging) int { return cmp.Or(a.Transfer.Compare(b.Transfer), a.Since.Compare(b.Since)) })
 
 	end(len(left), "it has reached the maximum age", func(a *aging) bool { return a.age(now) >= transferLimit })
-	end(len(left), "it has no transfers", func(a *aging) bool { return a.quiet(now) >= quietLimit })
+	end(len(left), "it has no transfers", func(a *aging) bool { return a.quiet(now) >= max(quietLimit, a.LongestWait) })
 	needed := excess()
 	end(len(left), "it has no transfers, and there are too many", func(a *aging) bool {
 		if needed <= 0 || a.quiet(now) < pressure.Grace {

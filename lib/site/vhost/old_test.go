@@ -1,10 +1,15 @@
 package vhost
 
 import (
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
 
+	"iwx/lib/sys/process"
 	"iwx/lib/sys/sockets"
 )
 
@@ -16,11 +21,14 @@ func TestChooseOldProcesses(t *testing.T) {
 		processes   []process // their PIDs count from 1, and the limit is 3
 		reloadWaits bool
 		starved     time.Duration
+		longestWait time.Duration
 		want        []int
 	}{
 		{name: "room to spare", processes: []process{{9 * minute, never}, {5 * time.Hour, 0}}},
 		{name: "the limits of age", processes: []process{{10 * minute, never}, {6 * time.Hour, 0}}, want: []int{2, 1}},
 		{name: "quiet time counts from the last transfer", processes: []process{{time.Hour, 9 * minute}, {time.Hour, 10 * minute}}, want: []int{2}},
+		{name: "a request may take longer", processes: []process{{29 * minute, never}, {30 * minute, never}}, longestWait: 30 * minute, want: []int{2}},
+		{name: "but not if there are too many", processes: []process{{11 * minute, never}, {0, never}, {0, never}}, longestWait: time.Hour, want: []int{1}},
 		{name: "slow requests have their grace", processes: []process{{59 * second, never}, {second, never}, {0, never}}, reloadWaits: true},
 		{name: "no more than necessary", processes: []process{{time.Hour, 0}, {2 * minute, never}, {3 * minute, never}}, want: []int{3}},
 		{name: "a finished transfer is no excuse", processes: []process{{5 * minute, 2 * minute}, {second, never}, {0, never}}, want: []int{1}},
@@ -44,6 +52,7 @@ func TestChooseOldProcesses(t *testing.T) {
 			}
 			h.Processes = append(h.Processes, a)
 		}
+		h.noteLongestWait(func() time.Duration { return test.longestWait }, now)
 		var got []int
 		for _, ending := range h.choose(3, Pressure{Now: now, Grace: minute, ReloadWaits: test.reloadWaits}) {
 			got = append(got, ending.PID)
@@ -79,6 +88,90 @@ MaxRequestWorkers 150
 	for prefork, want := range map[bool][]int{false: {64}, true: {150}} {
 		if got := slotLimits([]byte(text), prefork); !slices.Equal(got, want) {
 			t.Errorf("prefork %t: got %v, want %v", prefork, got, want)
+		}
+	}
+}
+
+// TestOnlyVisitorsMakeAProcessOld uses this process as the web server's child.
+func TestOnlyVisitorsMakeAProcessOld(t *testing.T) {
+	listen := func() *net.TCPListener {
+		listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { listener.Close() })
+		return listener
+	}
+	connect := func(to net.Listener) net.Conn {
+		conn, err := net.Dial("tcp", to.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { conn.Close() })
+		return conn
+	}
+	web, database := listen(), listen()
+	var h history
+	look := func() []oldProcess {
+		p := processes{listeners: []sockets.TCP{{At: web.Addr().(*net.TCPAddr).AddrPort()}}}
+		if err := p.add(process.Process{PID: os.Getpid()}, nil, &h); err != nil {
+			t.Fatal(err)
+		}
+		h.follow(p.old, time.Now())
+		return p.old
+	}
+
+	connect(database)
+	visitor := connect(web)
+	if old := look(); old != nil {
+		t.Errorf("with only its own connections: %v", old)
+	}
+	accepted, err := web.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer accepted.Close()
+	if old := look(); len(old) != 1 || len(old[0].connections) != 1 {
+		t.Errorf("with a visitor: %v", old)
+	}
+	_ = visitor.(*net.TCPConn).SetLinger(0)
+	visitor.Close()
+	_, _ = accepted.Read(make([]byte, 1)) // This waits for the reset.
+	if old := look(); len(old) != 1 || len(old[0].connections) != 0 {
+		t.Errorf("after the visitor has reset the connection: %v", old)
+	}
+}
+
+func TestLongestTimeout(t *testing.T) {
+	for text, want := range map[string]time.Duration{
+		"Timeout 300\n\tProxyTimeout 1800\n":                        30 * time.Minute,
+		"ProxyPass / http://app/ connectiontimeout=99 timeout=90":   90 * time.Second,
+		"location / { fastcgi_read_timeout 1h; }":                   time.Hour,
+		"proxy_read_timeout 500ms; uwsgi_read_timeout 20m;":         20 * time.Minute,
+		"proxy_read_timeout 99999999999999999999d;":                 transferLimit,
+		"# ProxyTimeout 60\nKeepAliveTimeout 5\nsend_timeout 1h;\n": 0,
+	} {
+		if got := longestTimeout(text); got != want {
+			t.Errorf("%q: got %s, want %s", text, got, want)
+		}
+	}
+}
+
+func TestLongestWaitCoversAllVirtualHosts(t *testing.T) {
+	for name, s := range installed(t) {
+		setting := "ProxyTimeout %d\n"
+		if s.Syntax == "nginx" {
+			setting = "proxy_read_timeout %ds;\n"
+		}
+		if got := s.longestWait(); got != quietLimit {
+			t.Errorf("%s without timeouts: %s", name, got)
+		}
+		for i, file := range []string{s.File("shop.example"), filepath.Join(filepath.Dir(s.File("")), "by-hand.conf")} {
+			seconds := 1800 + i
+			write(t, file, fmt.Sprintf(setting, seconds))
+			if got := s.longestWait(); got != time.Duration(seconds)*time.Second {
+				t.Errorf("%s: %s", file, got)
+			}
 		}
 	}
 }

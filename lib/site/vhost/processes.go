@@ -6,6 +6,7 @@ import (
 	"iter"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/process"
 	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/wait"
@@ -25,18 +27,21 @@ type processes struct {
 	listeners []sockets.TCP
 	current   int          // the number of workers that accept connections
 	old       []oldProcess // the workers that only finish the connections that they have
+
+	connections map[uint32]sockets.TCP // all of the host's, by inode; nil unless a child has sockets but no listener
 }
 
-// oldProcess is a worker that has closed its listeners, as both servers' workers do when they are told to finish.
-// Apache also tells them so when its load falls.
+// oldProcess is a worker that holds a visitor's connection, but has closed its listeners, as both servers' workers do when
+// they are told to finish. Apache also tells them so when its load falls.
 type oldProcess struct {
 	pid         int
 	id          string   // is not reused, unlike the PID
-	connections []uint32 // the inodes of its TCP sockets
+	connections []uint32 // the inodes of its visitors' connections
 }
 
 // processes looks at the server's processes. It runs no program, so it is cheap enough to be called every second.
-func (s *Server) processes() (processes, error) {
+// known has the processes that were old the last time.
+func (s *Server) processes(known *history) (processes, error) {
 	p, listening, err := s.listenersOnly()
 	if p.main == 0 {
 		return p, err
@@ -45,8 +50,11 @@ func (s *Server) processes() (processes, error) {
 	for _, child := range children {
 		pid, _ := strconv.Atoi(child)
 		worker, gone := process.Get(pid)
-		if gone == nil && programOf(pid) == s.Name {
-			p.add(worker, listening)
+		if gone != nil || programOf(pid) != s.Name {
+			continue
+		}
+		if err := p.add(worker, listening, known); err != nil {
+			return p, err
 		}
 	}
 	return p, err
@@ -73,19 +81,39 @@ func (s *Server) listenersOnly() (p processes, listening map[uint32]sockets.TCP,
 	return p, listening, nil
 }
 
-// add counts a child of the main process. Helpers, such as nginx's cache manager, have no TCP sockets, and do not count.
-func (p *processes) add(worker process.Process, listening map[uint32]sockets.TCP) {
-	old := oldProcess{pid: worker.PID, id: fmt.Sprint(worker.PID, "-", worker.StartTicks)}
+// add counts a child of the main process. Those that serve no visitors themselves do not count: nginx's cache manager has no
+// TCP sockets, and a daemon of mod_wsgi has only those that its application has opened.
+func (p *processes) add(worker process.Process, listening map[uint32]sockets.TCP, known *history) (err error) {
+	var inodes []uint32
 	for inode := range tcpSockets(worker.PID) {
 		if _, listens := listening[inode]; listens {
 			p.current++
-			return
+			return nil
 		}
-		old.connections = append(old.connections, inode)
+		inodes = append(inodes, inode)
 	}
-	if len(old.connections) > 0 {
+	if inodes == nil {
+		return nil
+	}
+	if p.connections == nil {
+		p.connections, err = sockets.ConnectedTCP()
+		if err != nil {
+			return err
+		}
+	}
+	old := oldProcess{pid: worker.PID, id: fmt.Sprint(worker.PID, "-", worker.StartTicks)}
+	old.connections = lists.Filter(inodes, p.isVisitor)
+	// The kernel no longer lists a connection that the visitor has reset, but Apache keeps its slot until the site answers.
+	if len(old.connections) > 0 || known.find(old.id) != nil {
 		p.old = append(p.old, old)
 	}
+	return nil
+}
+
+// isVisitor reports whether a socket is a connection to one of the server's ports.
+func (p *processes) isVisitor(inode uint32) bool {
+	connection, open := p.connections[inode]
+	return open && slices.ContainsFunc(p.listeners, func(l sockets.TCP) bool { return l.At.Port() == connection.At.Port() })
 }
 
 // hasBacklog reports whether visitors are waiting for a worker to accept their connections.

@@ -14,7 +14,8 @@ import (
 // EndOld ends the web servers' old processes that have reached a limit. The daemon calls it every second.
 func (r *Reloader) EndOld(ctx context.Context) error {
 	return r.Limiter().endOld(ctx, func(program string, e vhost.Ending) {
-		r.Log.Info("ended an old web server process", "program", program, "pid", e.PID, "age", e.Age.Round(time.Second), "reason", e.Reason)
+		r.Log.Warn("cut the open requests of an old web server process", "program", program, "pid", e.PID,
+			"connections", e.Connections, "age", e.Age.Round(time.Second), "reason", e.Reason)
 	})
 }
 
@@ -50,7 +51,10 @@ func (l Limiter) lacksRoom(ctx context.Context, r *state.Reload) (bool, error) {
 
 // reloadAlone does the daemon's work for a reload that is due: it makes room, and reloads if there is enough.
 func (l Limiter) reloadAlone(ctx context.Context, r *state.Reload) error {
-	_ = l.endOld(ctx, func(string, vhost.Ending) {}) // A server whose processes cannot be examined is reloaded anyway.
+	// A server whose processes cannot be examined is reloaded anyway.
+	_ = l.endOld(ctx, func(program string, e vhost.Ending) {
+		l.Server.Warnf("cut the open requests of the old %s process %d: %s", program, e.PID, e.Reason)
+	})
 	if crowded, err := l.lacksRoom(ctx, r); crowded {
 		return err
 	}
