@@ -9,10 +9,12 @@ import (
 	"strings"
 
 	"iwx/lib/condition"
+	"iwx/lib/converge/storage"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/site/locks"
 	"iwx/lib/site/webmodule"
+	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
@@ -33,6 +35,17 @@ func realDocroot(root string, s *site.Site) (string, error) {
 		return "", fault.New(fault.Failed, "the document root %s leads out of the site, to %.200q", s.DocumentRoot(), docroot)
 	}
 	return docroot, nil
+}
+
+// checkSharedFiles is unsafeOnNFS for a site that is on shared storage, and that does more than redirect or proxy.
+func checkSharedFiles(root string, settings conf.Storage, s *site.Site) []condition.Condition {
+	if !s.ServesFiles() && len(s.Programs) == 0 {
+		return nil
+	}
+	if settings.Server == "" && !storage.Exported(s.Dir) {
+		return nil
+	}
+	return unsafeOnNFS(root, s, settings.Delegations)
 }
 
 // unsafeOnNFS returns warnings for what a site does that only works on a single server.

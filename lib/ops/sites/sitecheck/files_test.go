@@ -1,10 +1,13 @@
 package sitecheck
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"iwx/lib/site"
+	"iwx/lib/sys/conf"
 )
 
 func TestForeignHandlers(t *testing.T) {
@@ -19,5 +22,17 @@ func TestForeignHandlers(t *testing.T) {
 		if (got == nil) != (c.want == "") || got != nil && !strings.Contains(got[0].Detail, c.want) {
 			t.Errorf("%s with %s: got %v, want %q", c.handler, c.htaccess, got, c.want)
 		}
+	}
+}
+
+func TestWebApplicationInWALMode(t *testing.T) {
+	s := &site.Site{Domain: "app.example"}
+	s.Dir, s.Programs = t.TempDir(), []site.Program{{Name: "web", Web: true}}
+	if err := os.WriteFile(filepath.Join(s.Dir, "db.sqlite3"), []byte("SQLite format 3\x00\x10\x00\x02"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	got := checkSharedFiles("", conf.Storage{Server: "files.example"}, s)
+	if len(got) != 1 || !strings.Contains(got[0].Detail, "WAL mode") {
+		t.Errorf("got %v", got)
 	}
 }

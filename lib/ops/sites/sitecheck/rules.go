@@ -8,7 +8,6 @@ import (
 
 	"iwx/lib/condition"
 	"iwx/lib/converge"
-	"iwx/lib/converge/storage"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/answers"
@@ -106,12 +105,10 @@ func checkRules(ctx context.Context, server *local.Server, domain string) (list 
 			hint := "move it to " + site.HomeName + ", change its secrets, and run iwx-site program set with --env-file"
 			list = append(list, siteWarning(&row.Site, "open", "visitors can download the variables file at "+url, hint))
 		}
+		list = append(list, checkSharedFiles(server.Root, server.Config.Storage, &row.Site)...)
 		if !row.ServesFiles() {
 			list = append(list, checkApplication(server.Root, &row.Site)...)
 			continue
-		}
-		if storage.Exported(row.Dir) || server.Config.Storage.Server != "" {
-			list = append(list, unsafeOnNFS(server.Root, &row.Site, server.Config.Storage.Delegations)...)
 		}
 		docroot, err := realDocroot(server.Root, &row.Site)
 		if err != nil && row.Docroot != "" {
