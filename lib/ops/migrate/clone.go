@@ -96,13 +96,16 @@ func (r *run) findCopy(original *site.Site, domain string, ids sites.IDs) error 
 	}
 	given := r.Options.User
 	isCopy := func(s *site.Site) bool {
-		return s.UID != original.UID && cmp.Or(given, s.User) == s.User && (ids.IsCopy(s, original, domain) || r.Again && given != "")
+		// Earlier versions also recorded a live site as a copy once it had been replaced by its own staging copy.
+		recorded := ids.IsCopy(s, original, domain) && !s.CreatedAt.Before(original.CreatedAt)
+		return s.UID != original.UID && cmp.Or(given, s.User) == s.User && (recorded || r.Again && given != "")
 	}
 	switch {
 	case row == nil || row.Domain != domain || row.Deleted || row.UID == original.UID:
 	case isCopy(&row.Site) && r.Again:
 		r.as, r.known = row.User, true
-		return nil
+		r.keepsOrigin, err = r.isNoCopy(&row.Site, original)
+		return err
 	case isCopy(&row.Site):
 		return fault.Hint(fault.New(fault.Failed, "site %s already exists", domain), "to refresh that copy: iwx-site clone --replace %s %s", original.Domain, domain)
 	case r.Again:
@@ -112,6 +115,13 @@ func (r *run) findCopy(original *site.Site, domain string, ids sites.IDs) error 
 	r.as, err = plan.UserForCopy(r.ctx, r.server, original, domain, given, r.DryRun)
 	r.known = former != nil && former.User == r.as && isCopy(&former.Site)
 	return err
+}
+
+// isNoCopy reports whether a site was not created by cloning the original, under any of its domains. Replacing its files
+// does not make it a copy, so the next time needs a confirmation too.
+func (r *run) isNoCopy(s, original *site.Site) (bool, error) {
+	copies, err := sites.FindCopies(r.ctx, r.server, []*site.Site{original})
+	return !slices.ContainsFunc(copies, func(c sites.Copy) bool { return c.Site.Domain == s.Domain }), err
 }
 
 // makeCopy turns the staged account of the original site into that of its copy.

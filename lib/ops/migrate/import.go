@@ -91,6 +91,8 @@ type run struct {
 	undo    []func(context.Context) error // what Commit does not undo by itself
 	prepare func(*run) error              // changes the description and the files before they are planned; may be nil
 
+	keepsOrigin bool // the site whose files a clone replaces is no copy, and does not become one
+
 	original  *site.Site // the site that is cloned
 	mailStage *snapshot.Stage
 	replaced  string // the directory with the files that a refresh has replaced
@@ -202,6 +204,9 @@ func (r *run) plan(x *accounts.Executor) error {
 	user, err := r.earlierUser(a.Origin)
 	if err == nil && r.op == reconcile.Import {
 		err = r.checkRenamed(a.Origin)
+	}
+	if r.keepsOrigin {
+		a.Origin = ""
 	}
 	refreshes := user != ""
 	if err == nil && !refreshes {
