@@ -19,7 +19,8 @@ const paths = `/ /index.php /echo.php /echo.php/a/b /echo.php/ /echo.php/dav/1/.
 	/nice/page /nice/.hidden /.missing /nice/ACME.Inc.docx /nice/notes.bak /nice/run.sh /nice/a%23b%3B+c.png /nice/%C3%A4,=@.css
 	/style.css /data.json /logo.svg /photo.jpg /photo.jpg/more /a%20b%25.jpg /%C3%A4.css /icons/logo.svg /.well-known/security.txt
 	/.env /%2eenv /.git/config /.htaccess /config.php.bak /dir.php/.env /dir.php/db.inc /../style.css /%00
-	/about.aspx /rules/denied.txt /rules/style.css /rules/gone /locked/ /locked/missing.bak /rewritten/7`
+	/about.aspx /rules/denied.txt /rules/style.css /rules/gone /locked/ /locked/missing.bak /rewritten/7
+	/rules%2Fdenied.txt /locked%2F`
 
 // generate returns a plain GET for each path, and n random requests.
 func generate(seed uint64, n int) (list []request) {

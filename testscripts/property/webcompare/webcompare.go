@@ -103,7 +103,7 @@ func acceptable(want, got exchange, nginx, limited bool) bool {
 		return got.Status == http.StatusForbidden
 	case limited && path(`^/rewritten/`), limited && nginx && path(`^/(about|rules|locked)`): // ignored rules
 		return got.Status < 500
-	case limited && nginx && path(`%2F|\.jpg/more`):
+	case limited && nginx && path(`\.jpg/more`):
 		return strings.Contains(got.Text, "text/html") && got.Status == http.StatusOK
 	case limited && nginx && path(`^/missing\.php`):
 		return got.Status == http.StatusNotFound
