@@ -57,7 +57,8 @@ func (d *daemonBase) services() (services channel.Services, end func()) {
 			}
 			return d.Identity.Name
 		}),
-		unit.StartService: channel.Answering(unit.On(d.Root, nil).AwaitStart),
+		unit.StartService:   channel.Answering(unit.On(d.Root, nil).AwaitStart),
+		unit.WorkersService: channel.Answering(unit.On(d.Root, nil).TryWorkers),
 		unit.ProgramsService: channel.Answering(func(_ context.Context, domain string) []unit.ProgramState {
 			return unit.On(d.Root, nil).ProgramStates(domain)
 		}),

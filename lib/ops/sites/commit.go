@@ -133,7 +133,7 @@ func (e *Editor) prepare(ctx context.Context, ch *Change) (before map[string]*st
 	if err == nil {
 		err = e.checkDatabases(ctx, ch, users)
 	}
-	return before, warnings, err
+	return before, append(warnings, lifetimeWarnings(ch.Specs, users, before)...), err
 }
 
 // check fails if a DNS zone of the changed sites cannot be served, a server lacks software that they need, or they would

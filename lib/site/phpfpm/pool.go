@@ -63,3 +63,18 @@ func WithRestarts(pool string, restarts int) string {
 	}
 	return pool + setting + strconv.Itoa(restarts) + "\n"
 }
+
+// DefaultSessionLifetime is PHP's default for session.gc_maxlifetime, in seconds.
+const DefaultSessionLifetime = 1440
+
+// SessionLifetime reports whether a pool removes old files from its account's directory of sessions. If so, it also returns
+// the site's own session.gc_maxlifetime, or 0.
+func SessionLifetime(pool string) (seconds int, sharesFiles bool) {
+	if !strings.Contains(pool, "\nphp_value[session.gc_probability] = 1\n") {
+		return 0, false
+	}
+	_, rest, _ := strings.Cut(pool, "\nphp_admin_value[session.gc_maxlifetime] = ")
+	value, _, _ := strings.Cut(rest, "\n")
+	seconds, _ = strconv.Atoi(value) // It is empty without the setting.
+	return seconds, true
+}

@@ -2,54 +2,31 @@ package sandbox
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
-	"strings"
+	"net/url"
 
+	"iwx/lib/site/visit"
 	"iwx/lib/sys/panics"
 )
 
-// FrontPage requests the front page of a site from the web application at a port, as the web server would, and returns
-// the status of the response. If the application insists on HTTPS, it asks again as a visitor who uses that.
-func FrontPage(ctx context.Context, port int, domain string) (status int, err error) {
-	response, err := request(ctx, port, domain, "http")
-	if err == nil && strings.HasPrefix(response.Header.Get("Location"), "https://"+domain+"/") {
-		response, err = request(ctx, port, domain, "https")
+// FrontPage requests the front page of a site from the web application at a port, as the web server would, and follows
+// redirects within the site's names, of which the first is its domain. A loop ends with its last redirect, since a browser
+// may well get further. With an error, the answer has the URL that failed.
+func FrontPage(ctx context.Context, port int, names []string) (visit.Answer, error) {
+	visitor := visit.Visitor{
+		Names:   names,
+		Header:  http.Header{"User-Agent": {"iwx-sited"}},
+		Dial:    func(context.Context, bool) (net.Conn, error) { return dialPort(port) },
+		Proxied: true,
 	}
-	if err != nil {
-		return 0, err
+	answer, err := visitor.Follow(ctx, &url.URL{Scheme: "http", Host: names[0], Path: "/"})
+	if errors.Is(err, visit.ErrLoop) {
+		return answer, nil
 	}
-	return response.StatusCode, nil
-}
-
-// request returns the response to GET /, with its body closed.
-func request(ctx context.Context, port int, domain, scheme string) (*http.Response, error) {
-	const longest = 256 << 10 // bytes of the headers, and of the body
-	get, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+domain+"/", nil)
-	if err != nil {
-		return nil, err
-	}
-	get.Header.Set("User-Agent", "iwx-sited")
-	get.Header.Set("Accept", "*/*")
-	get.Header.Set("X-Forwarded-For", "127.0.0.1")
-	get.Header.Set("X-Forwarded-Host", domain)
-	get.Header.Set("X-Forwarded-Proto", scheme)
-	transport := &http.Transport{
-		DialContext:            func(context.Context, string, string) (net.Conn, error) { return dialPort(port) },
-		DisableKeepAlives:      true,
-		DisableCompression:     true,
-		MaxResponseHeaderBytes: longest,
-	}
-	response, err := transport.RoundTrip(get)
-	if err != nil {
-		return nil, err
-	}
-	defer response.Body.Close()
-	if response.ContentLength > 0 { // Otherwise the application logs a broken pipe. A stream might never end.
-		_, _ = io.CopyN(io.Discard, response.Body, longest)
-	}
-	return response, nil
+	return answer, err
 }
 
 // awaitAdmission blocks until a byte arrives from the daemon, or until ctx ends. If the daemon exits without sending one,

@@ -28,6 +28,14 @@ func TestFrontPage(t *testing.T) {
 		{"it redirects elsewhere", func(w http.ResponseWriter, r *http.Request) {
 			http.Redirect(w, r, "https://login.example/", http.StatusFound)
 		}, 302},
+		{"it fails behind a redirect to an alias", func(w http.ResponseWriter, r *http.Request) {
+			if r.Host == "app.example" {
+				http.Redirect(w, r, "http://www.app.example/login", http.StatusFound)
+				return
+			}
+			w.WriteHeader(http.StatusBadRequest)
+		}, 400},
+		{"it redirects in a loop", func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, "/", http.StatusFound) }, 302},
 		{"it streams for ever", func(w http.ResponseWriter, r *http.Request) {
 			w.(http.Flusher).Flush()
 			<-r.Context().Done()
@@ -35,9 +43,9 @@ func TestFrontPage(t *testing.T) {
 		{"it hangs up", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, 0},
 	} {
 		application := httptest.NewServer(c.answer)
-		status, err := FrontPage(t.Context(), application.Listener.Addr().(*net.TCPAddr).Port, "app.example")
-		if status != c.want || (err != nil) != (c.want == 0) {
-			t.Errorf("%s: got %d and %v, want %d", c.name, status, err, c.want)
+		answer, err := FrontPage(t.Context(), application.Listener.Addr().(*net.TCPAddr).Port, []string{"app.example", "www.app.example"})
+		if answer.Status != c.want || (err != nil) != (c.want == 0) {
+			t.Errorf("%s: got %d and %v, want %d", c.name, answer.Status, err, c.want)
 		}
 		application.Close()
 	}

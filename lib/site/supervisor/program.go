@@ -132,8 +132,37 @@ func (s *Supervisor) placeWorkers() {
 		case svc.run == nil && s.Now().After(svc.retryAt) && starts > 0:
 			starts--
 			s.start(svc)
+		case svc.onTrial && svc.run.serves() && s.Now().Sub(svc.run.began) >= workerTrial:
+			s.endWorkerTrial(svc, nil)
 		}
 	}
+}
+
+// workerTrial is how long a worker has to run to count as started. Every restart of its site waits so long.
+const workerTrial = 5 * time.Second
+
+// tryWorkers has the workers of a site show that they can start, for unit.Units.TryWorkers. A copy passes once it has run
+// for workerTrial, or exits without an error. The caller holds the lock.
+func (s *Supervisor) tryWorkers(site *unit.Site) {
+	for _, want := range site.Workers {
+		svc := s.workers[want.Name]
+		if svc == nil || svc.Own == nil { // Another server runs it.
+			continue
+		}
+		svc.onTrial, svc.retryAt = true, time.Time{}
+		s.record(svc, func(state *unit.ProgramState) { state.OnTrial = true })
+	}
+}
+
+// endWorkerTrial records the result of a worker's trial. The caller holds the lock.
+func (s *Supervisor) endWorkerTrial(svc *service, failure error) {
+	svc.onTrial = false
+	s.record(svc, func(state *unit.ProgramState) {
+		state.OnTrial, state.Failure = false, ""
+		if failure != nil {
+			state.Failure = exitText(svc, "failed to start", failure)
+		}
+	})
 }
 
 func newWorker() *service {
@@ -143,6 +172,9 @@ func newWorker() *service {
 // workerExited schedules the next run of a worker. Many exit now and then by design, to release their memory.
 func (s *Supervisor) workerExited(svc *service, r *run, err error) {
 	svc.run = nil
+	if svc.onTrial && !r.stopped && !isShareDown(svc.site, err) {
+		s.endWorkerTrial(svc, err)
+	}
 	settled := s.Now().Sub(r.began) >= settledAfter
 	if settled {
 		svc.backoff.Reset()

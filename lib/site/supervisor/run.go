@@ -47,6 +47,7 @@ type run struct {
 	measured time.Time
 	basis    string        // see basis
 	release  string        // see releaseFor
+	sessions string        // see sessionSettings
 	ended    time.Time     // when it was told to stop; zero until then
 	grace    time.Duration // its time to stop, if it is one of the site's own programs
 
@@ -95,6 +96,7 @@ func (s *Supervisor) start(svc *service) {
 	if svc.Own != nil {
 		r.grace = svc.Own.Grace()
 	}
+	r.sessions = s.sessionSettings(svc.site, &svc.Service)
 	if svc.run = r; !svc.isWorker() {
 		s.MarkRun(svc.Name, svc.Own != nil)
 	}
@@ -263,12 +265,13 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 			defer reader.Close()
 			c.Held = append(c.Held, reader)
 		}
-	} else if c, err = s.command(site, svc, cache, hidden); err != nil {
+	} else if c, err = s.command(site, svc, r.sessions, cache, hidden); err != nil {
 		return err
 	}
 	var t *trial
 	if port != nil {
 		t = &trial{svc: of, run: r, service: svc.Name, domain: site.Domain, port: port.Number, lastLine: lastLine}
+		t.names = append([]string{site.Domain}, site.Names...) // The unit of an earlier version has none.
 		done, err := s.holdVisitors(t, c)
 		if err != nil {
 			return err
@@ -347,9 +350,9 @@ func killSession(leader int) {
 	}
 }
 
-// command writes the configuration of a service, and returns how to start it.
-func (s *Supervisor) command(site *unit.Site, svc *unit.Service, cache phpfpm.Cache, parents []string) (*sandbox.Command, error) {
-	config, want := s.configFile(svc.Name), svc.Config+cache.PoolSettings()
+// command writes the configuration of a service, with further settings, and returns how to start it.
+func (s *Supervisor) command(site *unit.Site, svc *unit.Service, settings string, cache phpfpm.Cache, parents []string) (*sandbox.Command, error) {
+	config, want := s.configFile(svc.Name), svc.Config+settings+cache.PoolSettings()
 	if text, _ := atomicfile.ReadText(config); text != want {
 		if err := atomicfile.WriteAs(config, []byte(want), 0o640, 0, int(site.UID)); err != nil { // it can contain a password
 			return nil, err
@@ -475,7 +478,7 @@ func TryApache(root, dir string, f vhost.Fields, uid uint32, listener *os.File) 
 	if err = errors.Join(err, os.Mkdir(s.SiteScratch, 0o711)); err != nil {
 		return nil, err
 	}
-	c, err := s.command(&unit.Site{UID: uid, Dir: f.Dir}, &unit.Service{Name: "apache", Config: config}, phpfpm.Cache{}, []string{f.Parent})
+	c, err := s.command(&unit.Site{UID: uid, Dir: f.Dir}, &unit.Service{Name: "apache", Config: config}, "", phpfpm.Cache{}, []string{f.Parent})
 	if err != nil {
 		return nil, err
 	}

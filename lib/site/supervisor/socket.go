@@ -190,14 +190,15 @@ func (s *Supervisor) Control(ctx context.Context, ready func()) error {
 	})
 }
 
-// attend does what only a request about a single site can afford. Somebody may be waiting for its web application, so that
-// starts at once, even if it is unchanged. The caller holds the lock.
+// attend does what only a request about a single site can afford. Somebody may be waiting for its programs, so they
+// start at once, even if they are unchanged. The caller holds the lock.
 func (s *Supervisor) attend(site *unit.Site) {
 	for _, want := range site.Services {
 		if svc := s.services[want.Name]; svc != nil && svc.isApplication() {
 			s.wake(svc, false)
 		}
 	}
+	s.tryWorkers(site)
 	go panics.Catch(func() error { // After a restart, NFS must show the new static files too.
 		_, err := releaseOf(site)
 		return err

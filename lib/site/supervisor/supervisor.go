@@ -72,6 +72,7 @@ type service struct {
 	previous *run         // of a web application; it serves until run has passed its trial
 	release  string       // at its last start, see releaseFor; "" if unknown
 	backoff  wait.Backoff // of a worker
+	onTrial  bool         // likewise; see tryWorkers
 }
 
 // Open loads all units and listens on their sockets. It takes over those that this process has inherited from
@@ -172,6 +173,9 @@ func (s *Supervisor) load(domain string, inherited map[string]*os.File) (renewed
 		if changed || svc.run == nil || svc.run.isStopgap() { // A release that has failed may have been repaired since.
 			s.replace(svc)
 		}
+	}
+	if sessionLifetime(old) != sessionLifetime(site) {
+		s.renewSessionSettings()
 	}
 	return renewed, nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"iwx/lib/site/sandbox"
 	"iwx/lib/site/unit"
+	"iwx/lib/site/visit"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
@@ -23,6 +24,7 @@ const (
 	trialLimit   = 30 * time.Second // for a web application to open its port and answer
 	errorLimit   = 2 * time.Second  // from its first error until it has failed, unless it says that it is not ready yet
 	askLimit     = 5 * time.Second  // for an answer of a release that is serving
+	hangLimit    = 20 * time.Second // until a release that is serving counts as hanging
 	trialsAtOnce = 4                // of idle web applications, when many have changed together
 )
 
@@ -35,6 +37,7 @@ type trial struct {
 	run       *run
 	service   string // the name of svc, for use without the lock
 	domain    string
+	names     []string // the domain and its aliases
 	port      int
 	admission *os.File      // a byte lets the relay take visitors; nil if it does so at once
 	lastLine  func() string // of the run's output
@@ -42,7 +45,36 @@ type trial struct {
 
 // passes reports whether a release that answers with a status may replace one that answers with working, or with 0 none.
 func passes(status, working int) bool {
-	return status < http.StatusInternalServerError || status == working
+	return status < http.StatusInternalServerError && status != http.StatusBadRequest || status == working
+}
+
+// isRefusal reports whether a status keeps visitors out in a way that may be intended.
+func isRefusal(status int) bool {
+	return status == http.StatusUnauthorized || status == http.StatusForbidden || status == http.StatusNotFound
+}
+
+// describe says how a web application has answered. Its status is 0 if it has not.
+func describe(answer visit.Answer) string {
+	text := fmt.Sprintf("answers GET / with status %d", answer.Status)
+	if answer.Status == 0 {
+		text = "listens, but does not answer GET /"
+	}
+	if answer.URL != nil && answer.URL.Path != "/" { // The query may have a secret.
+		text += fmt.Sprintf(" after a redirect to %.80s", answer.URL.EscapedPath())
+	}
+	return text
+}
+
+// warningAbout returns what the administrator should know about a release that has passed, or "". working is the
+// status of the release that it replaces.
+func warningAbout(answer visit.Answer, working int) string {
+	switch {
+	case answer.Status == 0 || !passes(answer.Status, 0):
+		return describe(answer) + ", as its previous release did"
+	case isRefusal(answer.Status) && working != 0 && working != answer.Status:
+		return fmt.Sprintf("%s, where its previous release answered with %d", describe(answer), working)
+	}
+	return ""
 }
 
 // holdVisitors has the relay of a command wait for admission if the previous release is still serving. The caller calls
@@ -73,11 +105,15 @@ func (r *run) isStopgap() bool { return r.keptFor != "" || r.admitted && !r.acce
 
 // try conducts a trial, and then keeps the notice about a failing release up to date. running ends with the run.
 func (s *Supervisor) try(running context.Context, t *trial) {
-	status, listens, failure := s.examine(running, t)
+	answer, listens, failure := s.examine(running, t)
+	status := answer.Status
+	if listens && status == 0 && s.workingHangs(running, t) {
+		failure = nil
+	}
 	if _, recorded := s.AcceptedStatus(t.service); !recorded && status != 0 {
 		failure = nil // This release was serving before releases were tried, so it is the working one whatever it answers.
 	}
-	healthy := failure == nil && passes(status, 0)
+	healthy := failure == nil && status != 0 && passes(status, 0)
 	var serves bool
 	s.locked("start a web application", func() {
 		svc := t.svc
@@ -89,7 +125,7 @@ func (s *Supervisor) try(running context.Context, t *trial) {
 			s.failStart(svc, retryAfter, failure)
 		default:
 			serves = true
-			s.admit(t, status, failure)
+			s.admit(t, answer, failure)
 		}
 	})
 	if serves && !healthy {
@@ -97,33 +133,36 @@ func (s *Supervisor) try(running context.Context, t *trial) {
 	}
 }
 
-// examine requests the front page until the run has passed or failed. status is 0 if it has never answered.
-func (s *Supervisor) examine(running context.Context, t *trial) (status int, listens bool, failure error) {
+// examine requests the front page until the run has passed or failed. The status is 0 if it has never answered.
+func (s *Supervisor) examine(running context.Context, t *trial) (answer visit.Answer, listens bool, failure error) {
 	ctx, cancel := context.WithTimeout(running, trialLimit)
 	defer cancel()
 	err := wait.Soon(ctx, 100*time.Millisecond, func() (bool, error) { return sandbox.Accepts(ctx, t.port), nil })
 	if err != nil {
-		return 0, false, fmt.Errorf("it did not listen on $PORT within %s", human.Duration(trialLimit))
+		return answer, false, fmt.Errorf("it did not listen on $PORT within %s", human.Duration(trialLimit))
 	}
 	var failing func() time.Duration
 	var working int
 	for {
-		answer, err := sandbox.FrontPage(ctx, t.port, t.domain)
+		latest, err := sandbox.FrontPage(ctx, t.port, t.names)
+		if err == nil || answer.Status == 0 {
+			answer = latest
+		}
 		if err == nil {
-			status = answer
-			if failing == nil && !passes(status, 0) {
+			status := answer.Status
+			if failing == nil && status >= http.StatusBadRequest {
 				working = s.workingStatus(ctx, t)
 				failing = wait.Stopwatch()
 			}
 			if passes(status, working) {
-				return status, true, nil
+				return answer, true, nil
 			}
 			if status != http.StatusServiceUnavailable && failing() >= errorLimit {
-				return status, true, t.fault(status)
+				return answer, true, t.fault(answer)
 			}
 		}
 		if wait.Sleep(ctx, 500*time.Millisecond) != nil {
-			return status, true, t.fault(status)
+			return answer, true, t.fault(answer)
 		}
 	}
 }
@@ -143,10 +182,11 @@ func (s *Supervisor) workingStatus(ctx context.Context, t *trial) int {
 	}
 	ctx, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()
-	status, err := sandbox.FrontPage(ctx, previous.port, t.domain)
+	answer, err := sandbox.FrontPage(ctx, previous.port, t.names)
 	if err != nil {
 		return working
 	}
+	status := answer.Status
 	s.locked("find the working release", func() {
 		if passes(status, 0) { // It may have recovered since watchErrors last asked.
 			s.markWorking(t, previous, status)
@@ -158,10 +198,31 @@ func (s *Supervisor) workingStatus(ctx context.Context, t *trial) int {
 	return working
 }
 
-// markWorking makes a run the working release, whose front page has that status. The caller holds the lock.
+// workingHangs reports whether the working release is running, and does not answer either, as when the database hangs.
+func (s *Supervisor) workingHangs(running context.Context, t *trial) bool {
+	var port int
+	s.locked("find the working release", func() {
+		if previous := t.svc.previous; previous.serves() && previous.accepted {
+			port = previous.port
+		}
+	})
+	if port == 0 {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(running, hangLimit)
+	defer cancel()
+	_, err := sandbox.FrontPage(ctx, port, t.names)
+	return err != nil && ctx.Err() != nil
+}
+
+// markWorking makes a run the working release, whose front page has that status, or with 0 hangs. The caller holds the
+// lock.
 func (s *Supervisor) markWorking(t *trial, r *run, status int) {
 	r.accepted = true
 	if s.services[t.service] != t.svc { // It has been deleted meanwhile.
+		return
+	}
+	if status == 0 { // Its successor is compared with the last answer that there was.
 		return
 	}
 	if err := s.PutAcceptedStatus(t.service, status); err != nil {
@@ -169,12 +230,9 @@ func (s *Supervisor) markWorking(t *trial, r *run, status int) {
 	}
 }
 
-// fault describes a bad answer, or with 0 the lack of one.
-func (t *trial) fault(status int) error {
-	text := fmt.Sprintf("it answers GET / with status %d", status)
-	if status == 0 {
-		text = "it listens, but does not answer GET /"
-	}
+// fault describes a bad answer, or the lack of one.
+func (t *trial) fault(answer visit.Answer) error {
+	text := "it " + describe(answer)
 	if line := t.lastLine(); line != "" {
 		text += "; its last message is: " + line
 	}
@@ -182,7 +240,7 @@ func (t *trial) fault(status int) error {
 }
 
 // admit makes a run the one that serves the visitors. failure is nil if it has passed. The caller holds the lock.
-func (s *Supervisor) admit(t *trial, status int, failure error) {
+func (s *Supervisor) admit(t *trial, answer visit.Answer, failure error) {
 	svc := t.svc
 	t.run.admitted, t.run.port = true, t.port
 	if t.admission != nil {
@@ -191,7 +249,8 @@ func (s *Supervisor) admit(t *trial, status int, failure error) {
 	s.end(svc, svc.previous)
 	s.ClearNotice(unit.OfProgram+svc.Own.Name+errorPage, t.domain)
 	if failure == nil {
-		s.markWorking(t, t.run, status)
+		s.noteWarning(t, answer)
+		s.markWorking(t, t.run, answer.Status)
 		s.ClearNotice(unit.NotStarted, t.domain)
 	} else {
 		s.note(unit.NotStarted, t.domain, exitText(svc, "is failing", failure))
@@ -199,13 +258,24 @@ func (s *Supervisor) admit(t *trial, status int, failure error) {
 	s.MarkRun(svc.Name, false)
 }
 
+// noteWarning compares a release that has passed with the working one, for the command that waits and for the site's log.
+// The caller holds the lock.
+func (s *Supervisor) noteWarning(t *trial, answer visit.Answer) {
+	working, _ := s.AcceptedStatus(t.service)
+	warning := warningAbout(answer, working)
+	s.record(t.svc, func(state *unit.ProgramState) { state.Warning = warning })
+	if warning != "" {
+		s.siteLog.write(s.Now(), t.domain, "iwx", "its "+t.svc.Program()+" "+warning)
+	}
+}
+
 // watchErrors reports a release that serves although its front page fails, until that works or the run has ended.
 func (s *Supervisor) watchErrors(running context.Context, t *trial, failedTrial bool) {
 	for pause, done := time.Second, false; !done; pause = min(2*pause, time.Minute) {
 		ctx, cancel := context.WithTimeout(running, trialLimit)
-		status, err := sandbox.FrontPage(ctx, t.port, t.domain)
+		answer, err := sandbox.FrontPage(ctx, t.port, t.names)
 		cancel()
-		recovered, failure := err == nil && passes(status, 0), t.fault(status)
+		recovered, failure := err == nil && passes(answer.Status, 0), t.fault(answer)
 		s.locked("watch a web application", func() {
 			kind := unit.OfProgram + t.svc.Own.Name + errorPage
 			if failedTrial && t.run.keptFor == "" {
@@ -218,7 +288,8 @@ func (s *Supervisor) watchErrors(running context.Context, t *trial, failedTrial 
 			case recovered:
 				done = true
 				s.ClearNotice(kind, t.domain)
-				s.markWorking(t, t.run, status)
+				s.noteWarning(t, answer)
+				s.markWorking(t, t.run, answer.Status)
 			default: // The next round retries.
 				_ = s.Note(unit.Notice{Kind: kind, Domain: t.domain, Text: exitText(t.svc, "is failing", failure)})
 			}

@@ -19,12 +19,20 @@ func (u Units) acceptedFile(service string) string {
 }
 
 // AcceptedStatus returns the status of the front page of a web application's last accepted release, or 0 if none has been
-// accepted. recorded is false if the application has been here since before releases were tried.
+// accepted. recorded is false if the application has been here since before releases were tried, or if the record is a
+// redirect that an earlier version has not followed.
 func (u Units) AcceptedStatus(service string) (status int, recorded bool) {
 	text, err := os.ReadFile(u.acceptedFile(service))
-	status, _ = strconv.Atoi(strings.TrimSpace(string(text))) // A damaged record counts as 0.
+	number, followed := strings.CutSuffix(strings.TrimSpace(string(text)), finalRedirect)
+	status, _ = strconv.Atoi(number) // A damaged record counts as 0.
+	if status/100 == 3 && !followed {
+		return 0, false
+	}
 	return status, !os.IsNotExist(err)
 }
+
+// finalRedirect ends the record of a redirect that leads to another host, or in a loop.
+const finalRedirect = " final"
 
 // PutAcceptedStatus stores what AcceptedStatus returns.
 func (u Units) PutAcceptedStatus(service string, status int) error {
@@ -35,7 +43,11 @@ func (u Units) PutAcceptedStatus(service string, status int) error {
 	if err := atomicfile.MkdirAll(filepath.Dir(u.acceptedFile(service)), 0o700); err != nil {
 		return err
 	}
-	return atomicfile.Write(u.acceptedFile(service), []byte(strconv.Itoa(status)+"\n"), 0o600)
+	text := strconv.Itoa(status)
+	if status/100 == 3 {
+		text += finalRedirect
+	}
+	return atomicfile.Write(u.acceptedFile(service), []byte(text+"\n"), 0o600)
 }
 
 // trackApplication begins the record of a web application that is new on this server, and removes that of a deleted one.

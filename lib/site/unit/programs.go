@@ -19,6 +19,10 @@ type ProgramState struct {
 	Result  string    `json:"result,omitempty"` // how it last ended; "" if it never has
 	Ended   time.Time `json:"ended,omitzero"`
 	Status  int       `json:"status,omitempty"` // see AcceptedStatus; only ProgramStates sets it
+
+	Warning string `json:"warning,omitempty"`  // about the release of a web application that has passed last
+	OnTrial bool   `json:"on_trial,omitempty"` // a worker has yet to show that it can start
+	Failure string `json:"failure,omitempty"`  // why a worker has failed its last trial
 }
 
 // ProgramsService is the service of a server's channel that takes a domain, and answers with its ProgramStates.

@@ -49,10 +49,11 @@ type Site struct {
 
 	Exchanges int `json:"exchanges,omitempty"` // site.Site.Exchanges, if it has a web application
 
+	Names []string `json:"names,omitempty"` // site.Site.Names, if it has a web application or uses Varnish
+
 	// These are only set for a site that uses Varnish; see site.Settings.
-	Names      []string `json:"names,omitempty"`
-	LoginLimit int      `json:"login_limit,omitempty"`
-	Shield     bool     `json:"shield,omitempty"`
+	LoginLimit int  `json:"login_limit,omitempty"`
+	Shield     bool `json:"shield,omitempty"`
 	site.CacheRules
 }
 
@@ -60,7 +61,7 @@ type Site struct {
 const RevisionProbes = 1
 
 // revision rises with each release that changes apache.conf.
-const revision = 2
+const revision = 3
 
 // UsesVarnish is site.Site.UsesVarnish.
 func (s *Site) UsesVarnish() bool { return s.Cache > 0 || s.LoginLimit > 0 || s.Shield }
@@ -72,7 +73,12 @@ func (s *Site) Forwards() bool {
 
 // Outdated reports whether the previous release has written this unit, and iwx-queued is about to replace it.
 func (s *Site) Outdated() bool {
-	return s != nil && s.MaxWait > 0 && s.Revision < revision && slices.ContainsFunc(s.Services, func(svc Service) bool { return svc.IsApache() })
+	if s == nil || s.MaxWait == 0 {
+		return false
+	}
+	return slices.ContainsFunc(s.Services, func(svc Service) bool {
+		return svc.IsApache() && s.Revision < revision || svc.Own != nil && s.Names == nil
+	})
 }
 
 // Service is a program that answers on a socket.
@@ -151,7 +157,7 @@ func (u Units) For(spec *site.Spec) (*Site, error) {
 	s := &Site{Domain: spec.Domain, Key: spec.Key(), User: spec.User, UID: spec.UID, Dir: filepath.Join("/", u.Root, spec.Dir), Limits: spec.InForce.OfProcesses()}
 	s.Docroot, s.MaxBody, s.MaxWait = spec.RelativeRoot(), spec.MaxBodyBytes(), spec.MaxWait()
 	if spec.HasWebApplication() {
-		s.Exchanges = spec.Exchanges
+		s.Exchanges, s.Names = spec.Exchanges, spec.Names()
 	}
 	if spec.UsesVarnish() {
 		s.Cache, s.Purges, s.Names, s.CacheRules = spec.Cache, spec.Purges, spec.Names(), spec.CacheRules

@@ -42,7 +42,7 @@ func (a *programArgs) edit(c *cli.Context, server *local.Server, done string, ch
 	})
 }
 
-// awaitTrial waits until the servers have tried the program, if the flags ask to wait and it is a web application.
+// awaitTrial waits until the servers have tried the program, if the flags ask to wait.
 func (a *programArgs) awaitTrial(c *cli.Context, server *local.Server) error {
 	if !a.Wanted() {
 		return nil
@@ -52,7 +52,7 @@ func (a *programArgs) awaitTrial(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	if application := row.WebApplication(); application == nil || application.Name != a.Name {
-		return nil
+		return cascade.AwaitWorkers(c, server, &row.Site, a.Name, a.Timeout)
 	}
 	return cascade.AwaitApplication(c, server, &row.Site, a.Timeout)
 }

@@ -6,6 +6,7 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
+	"iwx/lib/ops/sites/sitecheck"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 )
@@ -32,13 +33,19 @@ func (v *restartVerb) Run(c *cli.Context, server *local.Server) error {
 	cascade.CountRestart(&spec)
 	ch := &sites.Change{Restart: true}
 	ch.Specs = []site.Spec{spec}
-	if !spec.HasWebApplication() {
+	if len(spec.Programs) == 0 {
 		return cascade.ApplyNow(c, editor, ch, "restarted site "+spec.Domain, v.Flags)
 	}
 	if err := cascade.ApplyNow(c, editor, ch, "restarting site "+spec.Domain, v.Flags); err != nil {
 		return err
 	}
-	return cascade.AwaitApplication(c, server, &spec.Site, v.Timeout)
+	if err := cascade.AwaitApplication(c, server, &spec.Site, v.Timeout); err != nil {
+		return err
+	}
+	if why, hint := sitecheck.WorkersWait(server, &spec); why != "" {
+		c.Warnf("%s; %s", why, hint)
+	}
+	return cascade.AwaitWorkers(c, server, &spec.Site, "", v.Timeout)
 }
 
 // checkActive fails if a site may not run programs.

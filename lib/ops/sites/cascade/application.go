@@ -25,7 +25,7 @@ func AwaitApplication(ctx context.Context, server *local.Server, s *site.Site, t
 	if program == nil || program.Stopped || s.Suspended {
 		return nil
 	}
-	limit := time.Minute
+	limit := time.Minute // A trial takes up to 50 seconds.
 	if program.StopFirst {
 		limit += program.Grace()
 	}
@@ -49,7 +49,14 @@ func AwaitApplication(ctx context.Context, server *local.Server, s *site.Site, t
 	}
 	states, _, err := ProgramStates(ctx, server, s.Domain)
 	for _, state := range states {
-		if state.Name == program.Name && state.Status >= http.StatusInternalServerError {
+		if state.Name != program.Name {
+			continue
+		}
+		if state.Warning != "" {
+			server.Warnf("%s %s", program, state.Warning)
+			break
+		}
+		if state.Status >= http.StatusInternalServerError { // Earlier versions send no warning.
 			server.Warnf("%s answers GET / with status %d, as its previous release did", program, state.Status)
 			break
 		}
