@@ -11,6 +11,7 @@ import (
 
 	"iwx/lib/sys/process"
 	"iwx/lib/sys/sockets"
+	"iwx/lib/sys/testenv"
 )
 
 func TestChooseOldProcesses(t *testing.T) {
@@ -173,5 +174,58 @@ func TestLongestWaitCoversAllVirtualHosts(t *testing.T) {
 				t.Errorf("%s: %s", file, got)
 			}
 		}
+	}
+}
+
+// TestSilentRequestOutlastsReload runs the real web servers in front of an application that never answers.
+func TestSilentRequestOutlastsReload(t *testing.T) {
+	hosts := map[string]string{
+		"apache": "LoadModule proxy_module /usr/lib/apache2/modules/mod_proxy.so\n" +
+			"LoadModule proxy_http_module /usr/lib/apache2/modules/mod_proxy_http.so\n" +
+			"Listen %s\nProxyPass / http://%s/\nProxyTimeout 1800\n",
+		"nginx": "server { listen %s; location / { proxy_pass http://%s; proxy_read_timeout 30m; } }\n",
+	}
+	for name, s := range installed(t) {
+		t.Run(name, func(t *testing.T) {
+			application, err := net.Listen("tcp", "127.0.0.1:0")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer application.Close()
+			at := testenv.FreePort(t, "127.0.0.1").String()
+			write(t, filepath.Join(filepath.Dir(s.File("")), "by-hand.conf"), fmt.Sprintf(hosts[s.Syntax], at, application.Addr()))
+			write(t, s.aging, "{}")
+			start(t, s)
+			visitor, err := net.Dial("tcp", at)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer visitor.Close()
+			fmt.Fprint(visitor, "GET / HTTP/1.0\r\n\r\n")
+			request, err := application.Accept()
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer request.Close()
+			if err := s.Reload(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+
+			now := time.Now()
+			endAfter := func(passed time.Duration) []Ending {
+				endings, err := s.EndOld(Pressure{Now: now.Add(passed), Grace: time.Minute})
+				if err != nil {
+					t.Fatal(err)
+				}
+				return endings
+			}
+			testenv.Until(t, "the worker is old", func() bool { return endAfter(0) == nil && len(s.readHistory().Processes) == 1 })
+			if endings := endAfter(29 * time.Minute); endings != nil {
+				t.Errorf("before the timeout: %v", endings)
+			}
+			if endings := endAfter(30 * time.Minute); len(endings) != 1 || endings[0].Connections != 1 {
+				t.Errorf("after the timeout: %v", endings)
+			}
+		})
 	}
 }
