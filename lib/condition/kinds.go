@@ -74,6 +74,7 @@ const (
 	KindSmartHost    = "smart host"    // the smart host does not accept mail
 	KindRejectedMail = "rejected mail" // a provider rejects most of the cluster's mail
 	KindMailMove     = "mail move"     // a domain's mail should go elsewhere, but its MX record still leads here
+	KindMailRoute    = "mail route"    // a domain's public MX record disagrees with its route, or cannot be looked up
 )
 
 // Protection against the loss of the manager.

@@ -103,6 +103,9 @@ type Directory struct {
 	// SendOnly say what the servers do at present, which differs while a domain IsLeaving.
 	Routes map[string]Route `json:"-"`
 
+	// FormerFilters has the FilterFrom that each leaving domain had before it became send-only. Only the manager has it.
+	FormerFilters map[string][]string `json:"-"`
+
 	// AlertOnly is set in a cluster that had mail before accounts had an hourly limit. Until the administrator
 	// sets a limit, reaching the default one raises an alert and holds nothing.
 	AlertOnly bool `json:"alert_only,omitempty"`

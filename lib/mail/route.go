@@ -66,8 +66,16 @@ func (r Route) Equal(other Route) bool {
 	return r.SendOnly == other.SendOnly && r.Filtered == other.Filtered && slices.Equal(r.FilterFrom, other.FilterFrom)
 }
 
-// IsLeaving reports whether a domain has become send-only while its public MX record still leads here. Until that record
-// changes, its mail is delivered here, since it has nowhere else to go.
+// IsLeaving reports whether a domain has become send-only, but its public MX record leads here or to its old filter. Its
+// mail is then delivered here, since it has nowhere else to go.
 func (d *Directory) IsLeaving(domain string) bool {
 	return d.Routes[domain].SendOnly && slices.Contains(d.Domains, domain)
+}
+
+// FilterRanges returns the networks that are trusted to name the original sender of a domain's mail.
+func (d *Directory) FilterRanges(domain string) []string {
+	if d.Routes[domain].SendOnly {
+		return d.FormerFilters[domain]
+	}
+	return d.Routes[domain].FilterFrom
 }

@@ -14,7 +14,6 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/balancer"
 	dnsops "iwx/lib/ops/dns"
-	"iwx/lib/ops/mail/maildns"
 	"iwx/lib/ops/mail/mailnode"
 	"iwx/lib/ops/node/maintenance"
 	"iwx/lib/ops/services"
@@ -68,7 +67,6 @@ func (d *daemonBase) watchServices(switching func() bool, changed func()) daemon
 func (m *managerDaemon) duties() []daemon.Member {
 	s, log, known, switching := m.Server, m.log, m.profiles.Last, m.role.Switching
 	bans := &balancer.BanExpiry{Server: s, Cluster: known, Switching: switching}
-	moves := &maildns.Moves{Server: s, Log: log, Cluster: known, Switching: switching}
 	primary := &handover.Primary{Server: s, Log: log, Rules: m.rules, Cluster: known, Role: m.role}
 	page := &upkeep.SelfTestPage{Server: s, Tester: m.selfTest, Cluster: known, Members: m.rules.Members, Switching: switching}
 	askParents := func(ctx context.Context) error { return dnsops.AskParents(ctx, s) }
@@ -91,7 +89,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 		duty("pools", m.pools.Run),
 		duty("jobs", m.jobs.Run),
 		duty("mail guard", func(ctx context.Context) error { return mailserver.RunGuard(ctx, s.Root, m.rules.Guard) }),
-		m.periodic("mail moves", daemon.Every(10*time.Second).OnError(time.Minute), moves.Finish, "cannot look up where a domain's mail goes"),
+		duty("mail routes", m.routes.Run),
 		m.periodic("spam training", daemon.Every(2*time.Minute), m.role.SaveTraining, "cannot save the spam filter's training"),
 		duty("lease", func(ctx context.Context) error { return m.jobs.RenewLease(ctx, m.rules) }),
 		duty("mounts", m.mounts.Run),

@@ -21,6 +21,7 @@ import (
 	"iwx/lib/mail/guard"
 	"iwx/lib/nodestatus/logs"
 	"iwx/lib/ops/balancer"
+	"iwx/lib/ops/mail/maildns"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/ops/sites/upkeep"
@@ -55,6 +56,7 @@ type managerDaemon struct {
 	pools    *balancer.RollingPools
 	jobs     *upkeep.CronJobs
 	renewer  *upkeep.Renewer
+	routes   *maildns.Watcher
 	traffic  *logs.TrafficCounter
 	front    *front.Supervisor
 	hub      *channel.Hub
@@ -131,6 +133,7 @@ func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 	m.backup = &setup.EarlyBackup{Server: s, Log: log, Due: wait.NewSignal()}
 	m.pools = &balancer.RollingPools{Server: s, Log: log, Rules: rules, Watchdog: d.watchdog}
 	m.renewer = &upkeep.Renewer{Server: s, Log: log, Tool: d.toolCommand, Changed: wait.NewSignal()}
+	m.routes = maildns.NewWatcher(s, log, m.profiles.Last, m.role.Switching)
 	m.front = &front.Supervisor{Server: s, Log: log, Level: d.level, Rules: rules, Certificate: d.certificate, Tool: d.toolCommand}
 	source := &mirror.Source{Lifetime: c, Server: s, Log: log, Members: rules.Members, Profiles: m.profiles, Role: m.role, Shares: m.shares, NewKey: m.backup.Due.Set}
 	rules.Profiles, rules.Mirror, rules.Balancer = m.profiles.OfNodes, source.Serve, m.pools
@@ -272,6 +275,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 func (m *managerDaemon) applyChange(ctx context.Context) error {
 	m.showStatus()
 	m.renewer.Changed.Set()
+	m.routes.Notice()
 	return errors.Join(m.served.Write(m.rules.Head()), m.finishMove(ctx), m.profiles.UpdateOwn(ctx), m.certificate.Reload(ctx))
 }
 

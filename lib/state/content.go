@@ -113,7 +113,12 @@ var contents = [...]content{
 	{table: "cluster_address", carried: "address"},
 	{table: "zone_key", carried: "zone key active", measured: "parent", why: "the parent zone is asked again"},
 	{table: "dns_provider", carried: "zone provider"},
-	{table: "mail_domain", carried: "name dkim send_only lists derived filter move"},
+	{
+		table:    "mail_domain",
+		carried:  "name dkim send_only lists derived filter move former_filter filter_hosts",
+		measured: "mx",
+		why:      "the MX records are looked up again",
+	},
 	{table: "mail_smart_host", carried: "id host"},
 	{table: "mail_address", carried: "name address"},
 	{table: "mail_revision", carried: "id revision alert_only"},

@@ -114,6 +114,9 @@ func (s *Store) MailAsEntered(ctx context.Context) (*mail.Directory, error) {
 		if d.Routes, err = t.mailRoutes(); err != nil {
 			return nil, err
 		}
+		if d.FormerFilters, err = t.formerFilters(); err != nil {
+			return nil, err
+		}
 		if err = t.row(`SELECT EXISTS (SELECT 1 FROM mail_revision WHERE alert_only)`, nil, []any{&d.AlertOnly}); err != nil {
 			return nil, err
 		}
@@ -244,12 +247,15 @@ func (t *tx) putMailDomain(domain, key string, route mail.Route, derive bool) er
 	if err := t.exec(forfeit, domain); err != nil {
 		return err
 	}
-	// A domain that becomes send-only keeps receiving mail until FinishMailMove, if it has any address to receive it.
+	// A domain that becomes send-only keeps receiving mail until its MX record is seen to lead elsewhere, if
+	// it has any address to receive it.
 	return t.exec(`INSERT INTO mail_domain (name, dkim, send_only, filter, derived) VALUES (?1, ?2, ?3, ?4, 1)
 		ON CONFLICT DO UPDATE SET dkim = iif(dkim = '', excluded.dkim, dkim), send_only = excluded.send_only,
 		filter = excluded.filter, derived = derived OR ?5 OR send_only <> excluded.send_only,
+		former_filter = CASE WHEN NOT excluded.send_only THEN NULL WHEN send_only THEN former_filter ELSE filter END,
+		filter_hosts = iif(excluded.send_only OR excluded.filter IS NOT NULL, filter_hosts, NULL),
 		move = CASE WHEN NOT excluded.send_only THEN NULL WHEN send_only THEN move
-			WHEN EXISTS (SELECT 1 FROM mail_address a WHERE a.name GLOB '*@' || ?1) THEN 'waiting' ELSE 'done' END`,
+			WHEN EXISTS (SELECT 1 FROM mail_address a WHERE a.name GLOB '*@' || ?1) THEN 'waiting' ELSE 'empty' END`,
 		domain, key, route.SendOnly, filterValue(route), derive)
 }
 

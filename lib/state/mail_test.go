@@ -61,7 +61,7 @@ func TestMail(t *testing.T) {
 	if d, err = s.Mail(t.Context()); err != nil || !d.IsLeaving("example.org") || d.SendOnly != nil {
 		t.Errorf("before its MX record has changed: %+v, %v", d, err)
 	}
-	if err := s.FinishMailMove(t.Context(), "example.org"); err != nil {
+	if _, _, err := s.ChangeMailRouting(t.Context(), "example.org", func(r *mail.Routing, _ bool) { r.Leaving = false }); err != nil {
 		t.Fatal(err)
 	}
 	d, err = s.Mail(t.Context())

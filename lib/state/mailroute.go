@@ -2,6 +2,7 @@ package state
 
 import (
 	"context"
+	"reflect"
 
 	"iwx/lib/mail"
 )
@@ -33,14 +34,69 @@ func (t *tx) mailRoutes() (map[string]mail.Route, error) {
 	return routes, err
 }
 
-// LeavingMailDomains returns the domains for which mail.Directory.IsLeaving is true, sorted.
-func (s *Store) LeavingMailDomains(ctx context.Context) ([]string, error) {
-	return getAll(ctx, s, column[string], `SELECT name FROM mail_domain WHERE move = 'waiting' ORDER BY name`)
+// formerFilters returns the value of mail.Directory.FormerFilters.
+func (t *tx) formerFilters() (map[string][]string, error) {
+	return groups(t, `SELECT name, value FROM mail_domain, json_each(former_filter) WHERE move = 'waiting'`)
 }
 
-// FinishMailMove stops delivering the mail of a leaving domain here. It does nothing to any other domain.
-func (s *Store) FinishMailMove(ctx context.Context, domain string) error {
-	return s.changeMail(ctx, func(t *tx) error {
-		return t.exec(`UPDATE mail_domain SET move = 'done' WHERE name = ? AND move = 'waiting'`, domain)
+// selectRouting selects what routingFields scans.
+const selectRouting = `SELECT name, send_only, filter IS NOT NULL, coalesce(move IN ('waiting', 'done'), 0), move IS 'waiting',
+	coalesce(filter, former_filter) IS NOT NULL, filter_hosts, mx FROM mail_domain `
+
+func routingFields(r *mail.Routing) []any {
+	return []any{&r.Domain, &r.SendOnly, &r.Filtered, &r.Moved, &r.Leaving, &r.HasFilter, asJSON(&r.FilterHosts), asJSON(&r.Last)}
+}
+
+// MailRoutings returns the routing of all mail domains, sorted.
+func (s *Store) MailRoutings(ctx context.Context) ([]mail.Routing, error) {
+	return getAll(ctx, s, routingFields, selectRouting+`ORDER BY name`)
+}
+
+// NotableMailRoutings is MailRoutings without most of the domains whose MX record agrees with their route.
+func (s *Store) NotableMailRoutings(ctx context.Context) ([]mail.Routing, error) {
+	return getAll(ctx, s, routingFields, selectRouting+`WHERE move = 'waiting' OR coalesce(filter, former_filter) IS NOT NULL
+		OR instr(mx, iif(send_only, '"here":true', '"here":false')) OR instr(mx, '"doubt"') OR instr(mx, '"unsteady"') ORDER BY name`)
+}
+
+// ChangeMailRouting passes the routing of a domain to change, saves what that has done to Leaving, HasFilter, FilterHosts
+// and Last, and returns the result. change also learns whether a domain that has moved still has addresses. It returns nil
+// if there is no such domain. changed says that the mail has another revision now.
+func (s *Store) ChangeMailRouting(ctx context.Context, domain string, change func(r *mail.Routing, hasAddresses bool)) (r *mail.Routing, changed bool, err error) {
+	err = s.update(ctx, func(t *tx) (err error) {
+		r, err = first(all(t, routingFields, selectRouting+`WHERE name = ?`, domain))
+		if err != nil || r == nil {
+			return err
+		}
+		before, hasAddresses := *r, false
+		if r.Moved {
+			const query = `SELECT EXISTS (SELECT 1 FROM mail_address WHERE name GLOB '*@' || ?)`
+			if err := t.row(query, []any{domain}, []any{&hasAddresses}); err != nil {
+				return err
+			}
+		}
+		change(r, hasAddresses)
+		if reflect.DeepEqual(before, *r) {
+			return nil
+		}
+		if err := t.putMailRouting(r); err != nil {
+			return err
+		}
+		// The revision also tells the daemon to look more often while mail is refused.
+		changed = r.Leaving != before.Leaving || r.HasFilter != before.HasFilter || r.Refuses() != before.Refuses()
+		if !changed {
+			return nil
+		}
+		return t.exec(newMailRevision)
 	})
+	return r, changed, err
+}
+
+func (t *tx) putMailRouting(r *mail.Routing) error {
+	var hosts any
+	if len(r.FilterHosts) > 0 {
+		hosts = jsonText{r.FilterHosts}
+	}
+	return t.exec(`UPDATE mail_domain SET move = CASE WHEN ?2 THEN 'waiting' WHEN move = 'waiting' THEN 'done' ELSE move END,
+		former_filter = iif(?3, former_filter, NULL), filter_hosts = ?4, mx = ?5 WHERE name = ?1`,
+		r.Domain, r.Leaving, r.HasFilter, hosts, jsonText{r.Last})
 }

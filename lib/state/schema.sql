@@ -1,4 +1,4 @@
--- Schema 44, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 45, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -292,7 +292,10 @@ CREATE TABLE mail_domain (
     lists TEXT NOT NULL DEFAULT '',
     derived INTEGER DEFAULT 0,
     filter TEXT,
-    move TEXT
+    move TEXT,
+    former_filter TEXT,
+    filter_hosts TEXT,
+    mx TEXT
 ) STRICT;
 CREATE TRIGGER mail_domain_added AFTER INSERT ON mail_domain
 BEGIN UPDATE zones_revision SET revision = revision + 1; END;

@@ -61,6 +61,7 @@
 //	postsrsd ROOT ADDR   start a postsrsd likewise
 //	authority ADDR MANAGER NODE [SETTING...]  start a certificate authority, see authority.go
 //	internet ROOT ADDR [ZONE...]  start a resolver, a signed parent zone and a DNS provider, see internet.go
+//	own-world ROOT ADDR  make the named at ROOT its server's resolver and a root server, so that all its zones are public
 //	suggest-renewal ADDR SERVER DOMAIN  have it suggest to renew the certificate on SERVER
 //	exec ask ADDR URL [WANT]  request a page from the server at ADDR, and print status and text
 //	exec webcompare VERB ADDR HOST FILE  compare a site with a stock Apache; see its package

@@ -66,6 +66,28 @@ func internet(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Defer(func() { l.Close() })
 }
 
+// ownWorld makes the named at ROOT the resolver of that server, and gives it the root zone. Lookups that follow the
+// delegations then end there too, and see each change at once.
+func ownWorld(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 2 {
+		ts.Fatalf("usage: own-world ROOT ADDR")
+	}
+	root, addr := ts.MkAbs(args[0]), args[1]
+	conf := filepath.Join(root, "etc/bind/named.conf")
+	for path, text := range map[string]string{
+		filepath.Join(root, "var/cache/bind/root.db"): "$TTL 1\n@ SOA ns.root. root.root. 1 60 60 600 1\n@ NS ns.root.\nns.root. A " + addr + "\n",
+		filepath.Join(root, "etc/resolv.conf"):        "nameserver " + addr + "\n",
+		conf:                                          ts.ReadFile(conf) + "zone \".\" { type primary; file \"root.db\"; notify no; };\n",
+	} {
+		ts.Check(os.WriteFile(path, []byte(text), 0o644))
+	}
+	ts.Check(exec.Command("rndc", "-c", filepath.Join(root, "etc/bind/rndc.conf"), "reconfig").Run())
+	until(ts, "named serves the root zone", func() bool {
+		answer, err := dns.Exchange(new(dns.Msg).SetQuestion(".", dns.TypeNS), addr+":53")
+		return err == nil && answer.Authoritative
+	})
+}
+
 // cloudflare returns the part of Cloudflare's API that manages records, as developers.cloudflare.com/api describes it.
 // A zone's ID is its name.
 func cloudflare(nameServer string) http.Handler {

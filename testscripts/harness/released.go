@@ -134,6 +134,8 @@ func downgrade() {
 			ALTER TABLE mail_domain DROP COLUMN derived; ALTER TABLE failover DROP COLUMN broken;
 			ALTER TABLE mail_domain DROP COLUMN lists; DROP TABLE mail_smart_host;
 			ALTER TABLE mail_domain DROP COLUMN filter; ALTER TABLE mail_domain DROP COLUMN move;
+			ALTER TABLE mail_domain DROP COLUMN former_filter; ALTER TABLE mail_domain DROP COLUMN filter_hosts;
+			ALTER TABLE mail_domain DROP COLUMN mx;
 			DROP TABLE mail_grant; DROP TABLE reused_user; DROP TRIGGER site_stopped_mail;
 			DROP TABLE zone_upgrade; DROP TABLE cluster_address; ALTER TABLE vip DROP COLUMN publish;
 			DROP TABLE pushed; DROP TABLE baseline_edit;

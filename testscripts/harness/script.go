@@ -77,6 +77,7 @@ func runScripts(t *testing.T, dir string, files, variables []string) {
 			"in-pool":         inPool,
 			"suggest-renewal": suggestRenewal,
 			"internet":        internet,
+			"own-world":       ownWorld,
 			"formerimap":      formerIMAP,
 			"push-history":    pushHistory,
 			"account-history": accountHistory,

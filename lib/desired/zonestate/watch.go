@@ -23,6 +23,7 @@ type Watch struct {
 	domains []string // nil for all
 	before  []dns.Finding
 	err     error // why before is unknown
+	ignored func(dns.Finding) bool
 }
 
 // WatchNames notes the answers that depend on some domains. Call it before the state changes, and Report afterwards.
@@ -77,6 +78,13 @@ func (w *Watch) review(ctx context.Context) ([]dns.Finding, error) {
 	return review(ctx, w.server, w.cluster, w.defaults, w.domains, true)
 }
 
+// Ignore has Report leave out the findings that which accepts.
+func (w *Watch) Ignore(which func(dns.Finding) bool) {
+	if w != nil {
+		w.ignored = which
+	}
+}
+
 // Report warns of each answer that has become worse, and of the findings that also accepts, which may be nil. It returns
 // their number.
 func (w *Watch) Report(ctx context.Context, also func(dns.Finding) bool) int {
@@ -94,6 +102,9 @@ func (w *Watch) Report(ctx context.Context, also func(dns.Finding) bool) int {
 	}
 	isWorse := lists.Set(dns.Worse(w.before, after))
 	found := lists.Filter(after, func(f dns.Finding) bool { return isWorse[f] || also != nil && also(f) })
+	if w.ignored != nil {
+		found = slices.DeleteFunc(found, w.ignored)
+	}
 	w.print(found)
 	return len(found)
 }

@@ -1,5 +1,6 @@
 // Package lookup asks what the public DNS says about a name: where it points, who serves it, and what its parent zone
 // publishes. It is for records that somebody has just changed, so it prefers the authoritative servers to a cache.
+// Public gives the answers that other mail servers get.
 package lookup
 
 import (
@@ -22,14 +23,18 @@ type Resolver struct {
 }
 
 // New returns the resolver of etc/resolv.conf below root. Without that file, every lookup fails.
-func New(root string) *Resolver {
-	r := &Resolver{}
-	if config, err := dns.ClientConfigFromFile(filepath.Join("/", root, "etc/resolv.conf")); err == nil {
-		for _, server := range config.Servers {
-			r.Servers = append(r.Servers, net.JoinHostPort(server, "53"))
-		}
+func New(root string) *Resolver { return &Resolver{Servers: serversIn(root, "etc/resolv.conf")} }
+
+// serversIn returns the name servers that a file below root lists, as HOST:PORT.
+func serversIn(root, file string) (list []string) {
+	config, err := dns.ClientConfigFromFile(filepath.Join("/", root, file))
+	if err != nil {
+		return nil
 	}
-	return r
+	for _, server := range config.Servers {
+		list = append(list, net.JoinHostPort(server, "53"))
+	}
+	return list
 }
 
 // askLimit is how long one server may take to answer.
@@ -38,8 +43,19 @@ const askLimit = 3 * time.Second
 // ask returns the first usable answer of the servers. A name that does not exist is not an error. Signatures are not
 // checked, since a zone with a wrong DS record is among the things to find out about.
 func ask(ctx context.Context, servers []string, name string, kind uint16, recursive bool) (*dns.Msg, error) {
+	query := newQuery(name, kind, recursive)
+	query.CheckingDisabled = true
+	return exchange(ctx, servers, query, func(answer *dns.Msg) bool { return recursive || answer.Authoritative })
+}
+
+func newQuery(name string, kind uint16, recursive bool) *dns.Msg {
 	query := new(dns.Msg).SetQuestion(dns.Fqdn(name), kind).SetEdns0(1232, false)
-	query.RecursionDesired, query.CheckingDisabled = recursive, true
+	query.RecursionDesired = recursive
+	return query
+}
+
+// exchange sends a query to one server after the other, until usable accepts the answer.
+func exchange(ctx context.Context, servers []string, query *dns.Msg, usable func(*dns.Msg) bool) (*dns.Msg, error) {
 	err := errors.New("/etc/resolv.conf lists no name server")
 	for _, server := range servers {
 		var answer *dns.Msg
@@ -51,13 +67,14 @@ func ask(ctx context.Context, servers []string, name string, kind uint16, recurs
 		case err != nil:
 		case answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError:
 			err = fmt.Errorf("%s answers %s", server, dns.RcodeToString[answer.Rcode])
-		case !recursive && !answer.Authoritative:
+		case !usable(answer):
 			err = fmt.Errorf("%s does not serve that zone", server)
 		default:
 			return answer, nil
 		}
 	}
-	return nil, fmt.Errorf("cannot look up %s %s: %w", name, dns.TypeToString[kind], err)
+	question := query.Question[0]
+	return nil, fmt.Errorf("cannot look up %s %s: %w", plain(question.Name), dns.TypeToString[question.Qtype], err)
 }
 
 // records returns the records of one type that an answer has for exactly that name.

@@ -113,7 +113,7 @@ func (s *server) sendersFile(d *mail.Directory, sieve, postfix uint32) string {
 	book.addSiteRights(line, s.spec.SiteHourly)
 	for _, domain := range d.Domains {
 		line("domain", domain)
-		if ranges := d.Routes[domain].FilterFrom; len(ranges) > 0 {
+		if ranges := d.FilterRanges(domain); len(ranges) > 0 {
 			line("filter", domain, strings.Join(ranges, " "))
 		}
 	}

@@ -256,9 +256,11 @@ func hasWildcard(names []string) bool {
 	return slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, "*") })
 }
 
-// deferLoops returns the table that has the manager keep mail for these domains while their MX records lead back to it.
-// Postfix would return that at once, although the records may be about to change.
-func deferLoops(domains []string) string {
+// deferLoops returns the table that has the manager keep mail for send-only domains while their MX records lead back to it.
+// Postfix would return that at once, although the records may be about to change. Leaving domains are included, for the
+// deliveries that were under way when they became that.
+func deferLoops(d *mail.Directory) string {
+	domains := slices.Concat(d.SendOnly, lists.Filter(d.Domains, func(domain string) bool { return d.Routes[domain].SendOnly }))
 	var table strings.Builder
 	table.WriteString("if /^5\\.4\\.6 /\n")
 	for _, domain := range domains {
@@ -291,7 +293,7 @@ func (s *server) patterns(d *mail.Directory, postfix uint32) map[string]string {
 		"srs":           "/^(SRS[01]=.*)@/ ${1}@" + forwardDomain + "\n",
 		"srs-bounces":   "/^SRS[01]=/ DEFER_IF_PERMIT Only the primary MX accepts this address\n",
 		"local-clients": local.String(),
-		loops:           deferLoops(d.SendOnly),
+		loops:           deferLoops(d),
 
 		// Web forms write "From: Doe, Ann <ann@example.org>". Postfix would take Doe for a user, and nobody would sign it.
 		"names": `/^(From|Reply-To):[[:space:]]*([^"<>@()\\?]*,[^"<>@()\\?]*[^"<>@()\\?[:space:]])[[:space:]]*(<[^<>]*>)[[:space:]]*$/ REPLACE $1: "$2" $3` + "\n",

@@ -27,6 +27,8 @@ func ZoneConditions(ctx context.Context, server *local.Server) ([]condition.Cond
 			Detail: fault.Message(err), Hint: "iwx-dns check",
 		})
 	}
+	// The status judges mail routes by the public DNS, since a zone here may not be delegated.
+	found = slices.DeleteFunc(found, func(f dns.Finding) bool { return f.Kind == dns.MailRoute })
 	return slices.Concat(list, FindingConditions(found), Secondaries(ctx, server)), nil
 }
 

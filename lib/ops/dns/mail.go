@@ -26,6 +26,9 @@ type MailChange struct {
 	*Zones
 	Zone *dns.Zone // as it was before; nil if the cluster does not serve the domain's zone
 
+	// Undelegated is set by a caller that knows that other name servers answer for the zone. Its MX records then mean nothing.
+	Undelegated bool
+
 	domain string
 	route  MailRoute
 	before []dns.Set
@@ -69,7 +72,16 @@ func (r MailRoute) apply(zone *dns.Zone, cluster *dns.Defaults, domain string) {
 
 // Finish serves the zone once the state has the change, and prints the records that differ. m.Zone must not be nil.
 func (m *MailChange) Finish(ctx context.Context) error {
-	z, zone, err := Lock(ctx, m.Server, m.Zone.Name)
+	held, err := lockFile(ctx, m.Server) // Unlike Lock, this lets the caller apply the profile afterwards.
+	if err != nil {
+		return err
+	}
+	defer held.Close()
+	z, err := ReadAround(ctx, m.Server, m.Zone.Name)
+	if err != nil {
+		return err
+	}
+	zone, err := z.Named(ctx, m.Zone.Name)
 	if err != nil {
 		return err
 	}
@@ -97,8 +109,21 @@ func (m *MailChange) Finish(ctx context.Context) error {
 		return err
 	}
 	z.Report(zone, m.before)
+	if m.Undelegated {
+		m.watch.Ignore(func(f dns.Finding) bool { return f.Domain == m.domain && f.Kind == dns.MailRoute })
+	}
 	m.watch.Report(ctx, func(f dns.Finding) bool { return f.Domain == m.domain && f.IsAboutMail() })
 	return nil
+}
+
+// NameServers returns the hosts in the zone's own NS records. m.Zone must not be nil.
+func (m *MailChange) NameServers() (hosts []string) {
+	for _, set := range m.before {
+		if set.Key() == (dns.Key{Name: dns.Apex, Type: "NS"}) {
+			hosts = lists.Map(set.Data, dns.Target)
+		}
+	}
+	return hosts
 }
 
 // PointMail is PointSites for the MX records and mail hosts of the mail domains in a zone.

@@ -69,8 +69,8 @@ func Serve(ctx context.Context, s *local.Server, now func() time.Time) error {
 	return serve(ctx, s, now, func(converge.Item) bool { return false })
 }
 
-// serveIfChanged is Serve, but leaves the mail server alone if it has the present directory already.
-func serveIfChanged(ctx context.Context, s *local.Server) error {
+// ServeIfChanged is Serve, but leaves the mail server alone if it has the present directory already.
+func ServeIfChanged(ctx context.Context, s *local.Server) error {
 	return serve(ctx, s, s.Now, func(item converge.Item) bool { return mailserver.IsApplied(s.Root, item) })
 }
 

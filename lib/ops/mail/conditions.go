@@ -32,26 +32,13 @@ func Conditions(ctx context.Context, server *local.Server) ([]condition.Conditio
 		list = append(list, condition.Condition{Kind: condition.KindMailGrant, Item: "main.cf", State: "stale", Advice: true,
 			Detail: "ignored: " + human.JoinAtMost(grants, 20) + "; see Grants in iwx-mail-server(7)"})
 	}
-	list = append(list, leavingDomains(ctx, server)...)
+	list = append(list, routeConditions(ctx, server)...)
 	backlog, err := mailserver.ReadBacklog(ctx, server.Root, filepath.Join(server.Run, "mail-backlog"), server.Now())
 	if err != nil {
 		return append(list, condition.Condition{Kind: condition.KindHeldMail, State: "unknown", Severity: condition.Unknown, Detail: fault.Message(err)}), nil
 	}
 	return slices.Concat(list, heldMail(backlog.Held, server.Now()), smartHost(backlog.Refused), rejectedMail(backlog.Rejected),
 		nodestatus.LateMail(backlog.LateMail())), nil
-}
-
-// leavingDomains returns a note on the domains whose move is waiting for their MX records.
-func leavingDomains(ctx context.Context, server *local.Server) []condition.Condition {
-	domains, err := server.Store.LeavingMailDomains(ctx)
-	if err != nil {
-		return []condition.Condition{{Kind: condition.KindMailMove, State: "unknown", Severity: condition.Unknown, Detail: fault.Message(err)}}
-	}
-	if len(domains) == 0 {
-		return nil
-	}
-	return []condition.Condition{{Kind: condition.KindMailMove, State: "waiting", Advice: true,
-		Detail: "delivered here until the public MX record changes: " + human.JoinAtMost(domains, 20) + "; see iwx-mail check"}}
 }
 
 // rejectedMail returns a warning for each provider that rejects most mail.

@@ -115,7 +115,7 @@ func reviewQueues(ctx context.Context, server *local.Server, senders Senders, ho
 	if err != nil || !managed {
 		return err
 	}
-	if err := serveIfChanged(ctx, server); err != nil { // The queues can be held nevertheless.
+	if err := ServeIfChanged(ctx, server); err != nil { // The queues can be held nevertheless.
 		server.Warnf("the change has not been applied to the manager's mail server yet: %s", fault.Message(err))
 	}
 	found, missing, err := findQueued(ctx, server, senders)

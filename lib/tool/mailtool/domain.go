@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/dns"
@@ -14,6 +15,7 @@ import (
 	dnsops "iwx/lib/ops/dns"
 	mailops "iwx/lib/ops/mail"
 	"iwx/lib/ops/mail/mailcheck"
+	"iwx/lib/ops/mail/maildns"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -52,7 +54,10 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 		return err
 	}
 	known, before := m.hasDomain(domain), m.directory.Routes[domain]
-	outside, missing := m.lookUpMX(c, domain, records.MX, change.Defaults)
+	finder := maildns.NewFinder(m.Server, change.Cluster, m.directory.Domains)
+	finder.Limit = 3 * time.Second // The daemon keeps asking.
+	change.Undelegated = change.Zone != nil && finder.IsServedElsewhere(c, change.Zone.Name, change.NameServers())
+	outside, missing := lookUpMX(c, finder, domain, records.MX)
 	route, err := v.route(before, outside)
 	if err != nil {
 		return err
@@ -81,8 +86,7 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 		return err
 	}
 	hosted := mail.HostedDomain{Name: domain, Route: route, Key: cmp.Or(m.directory.Keys[domain], key)}
-	mxHere, err := m.saveRoute(c, hosted, change.Defaults)
-	if err != nil {
+	if err := m.Store.AddMailDomain(c, domain, hosted.Key, route); err != nil {
 		return err
 	}
 	if err := mailops.Serve(c, m.Server, c.Now); err != nil {
@@ -110,9 +114,15 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 		c.Warnf("%s", detail)
 		c.Hint(hint)
 	}
-	if route.SendOnly {
-		return m.reportMove(c, domain, mxHere && change.Zone == nil) // A zone here has its own warning.
+	// This comes after the change of the zone, or the resolver would keep the former record.
+	routing, err := m.followMX(c, finder, domain, records.MX)
+	if err != nil {
+		return err
 	}
+	if change.Undelegated && route.SendOnly && records.MX == nil {
+		warnOfShadow(c, finder, domain)
+	}
+	m.reportMX(c, routing, change.Zone != nil && !change.Undelegated)
 	return nil
 }
 

@@ -44,7 +44,11 @@ func (m *mailboxes) publishRecords(c *cli.Context, change *dnsops.MailChange, d 
 		c.Notef("note: the generated SPF and DKIM records do not cover mail that the provider sends; add those that it asks for")
 	}
 	if change.Zone != nil {
-		return change.Finish(c)
+		err := change.Finish(c)
+		if err != nil || !change.Undelegated {
+			return err
+		}
+		c.Notef("the zone %s is not delegated to this cluster, so nobody sees its records here", change.Zone.Name)
 	}
 	c.Notef("add these records at the DNS provider for %s (@ is the domain itself):", d.Name)
 	if err := m.printRecords(c, change, d, mx); err != nil {
@@ -52,15 +56,6 @@ func (m *mailboxes) publishRecords(c *cli.Context, change *dnsops.MailChange, d 
 	}
 	if d.SendOnly && slices.Contains(m.directory.Domains, d.Name) {
 		c.Notef("keep the address of %s until senders have forgotten the former MX record", mail.Host(d.Name))
-	}
-	if d.SendOnly || d.Filtered || mx != nil {
-		return nil
-	}
-	if hosts := mailcheck.ForeignMX(c, m.Server, d.Name, change.Defaults); len(hosts) > 0 {
-		c.Warnf("the MX record of %s points elsewhere, to %s, but this cluster now delivers its own mail for that domain here", d.Name, strings.Join(hosts, ", "))
-		c.Hint("if its mailboxes stay there: iwx-mail domain add --send-only " + d.Name +
-			"\nif that is a filter: iwx-mail domain add " + d.Name + " --filter-from RANGE" +
-			"\nto move them here: change its MX record as shown")
 	}
 	return nil
 }

@@ -9,9 +9,11 @@ import (
 	"iwx/lib/dns"
 	"iwx/lib/mail"
 	dnsops "iwx/lib/ops/dns"
+	mailops "iwx/lib/ops/mail"
 	"iwx/lib/ops/mail/mailcheck"
 	"iwx/lib/ops/mail/maildns"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // mxRecords returns where the flags want the MX records to lead. Hosts without a preference get 10, 20 and so on.
@@ -68,7 +70,7 @@ func (h unresolvedHost) warn(c *cli.Context, domain string, sendOnly bool) {
 
 // lookUpMX reports whether the most preferred of some MX records leads to another server, and returns the hosts for
 // which it has found no address.
-func (m *mailboxes) lookUpMX(c *cli.Context, domain string, mx []string, cluster *dns.Defaults) (outside bool, missing []unresolvedHost) {
+func lookUpMX(c *cli.Context, finder *maildns.Finder, domain string, mx []string) (outside bool, missing []unresolvedHost) {
 	if len(mx) == 0 {
 		return false, nil
 	}
@@ -78,7 +80,7 @@ func (m *mailboxes) lookUpMX(c *cli.Context, domain string, mx []string, cluster
 		if host == mail.Host(domain) || host == "" { // The first gets its address now, and the second is a null MX.
 			continue
 		}
-		exists, own, err := maildns.LookUpHost(c, m.Server, host, cluster)
+		exists, own, err := finder.Locate(c, host)
 		if err != nil || !exists {
 			missing = append(missing, unresolvedHost{name: host, err: err})
 		}
@@ -99,7 +101,7 @@ func (v *domainAddVerb) confirmRoute(c *cli.Context, domain string) error {
 // reportRoute says where the mail of a domain goes after a change.
 func reportRoute(c *cli.Context, domain string, before, now mail.Route) {
 	switch {
-	case now.SendOnly: // reportMove reports it.
+	case now.SendOnly: // reportMX reports it.
 	case len(now.FilterFrom) > 0:
 		c.Notef("mail for %s is now delivered here, behind a filter at %s", domain, strings.Join(now.FilterFrom, ", "))
 	case now.Filtered:
@@ -112,36 +114,38 @@ func reportRoute(c *cli.Context, domain string, before, now mail.Route) {
 	}
 }
 
-// saveRoute saves a domain with its route. If it becomes send-only after its public MX record has changed, its move ends
-// at once, without waiting for the daemon. mxHere reports whether that record is known to lead to the cluster.
-func (m *mailboxes) saveRoute(c *cli.Context, d mail.HostedDomain, cluster *dns.Defaults) (mxHere bool, err error) {
-	if err := m.Store.AddMailDomain(c, d.Name, d.Key, d.Route); err != nil || !d.SendOnly {
-		return false, err
+// followMX looks up the public MX record of a domain whose route has been set, so that a move ends at once if that record has
+// changed already. mx has the data of the MX records that the administrator has named.
+func (m *mailboxes) followMX(c *cli.Context, finder *maildns.Finder, domain string, mx []string) (*mail.Routing, error) {
+	routing, err := maildns.RecordChange(c, m.Server, domain, finder.Find(c, domain), lists.Map(mx, dns.Target))
+	if err != nil || !routing.Moved {
+		return routing, err
 	}
-	mxHere, lookupErr := maildns.MXLeadsHere(c, m.Server, d.Name, cluster)
-	if mxHere || lookupErr != nil { // The daemon keeps asking.
-		return mxHere, nil
-	}
-	return false, m.Store.FinishMailMove(c, d.Name)
+	return routing, mailops.ServeIfChanged(c, m.Server)
 }
 
-// reportMove says what happens to the mail of a send-only domain. deferred says that its MX record remains here.
-func (m *mailboxes) reportMove(c *cli.Context, domain string, deferred bool) error {
-	leaving, err := m.Store.LeavingMailDomains(c)
-	if err != nil {
-		return err
+// reportMX says what happens to the mail of a domain, by its public MX record. ownZone says that the cluster's zone decides
+// that record. The zone then has its own warnings, and resolvers may still have the former record.
+func (m *mailboxes) reportMX(c *cli.Context, r *mail.Routing, ownZone bool) {
+	if r.Leaving {
+		c.Notef("mail for %s is delivered here until its public MX record leads elsewhere; iwx-mail domain list shows when", r.Domain)
+		return
 	}
-	if slices.Contains(leaving, domain) {
-		c.Notef("mail for %s is delivered here until its public MX record leads elsewhere; iwx-mail domain list shows when", domain)
-		return nil
+	if r.SendOnly && slices.Contains(m.directory.Domains, r.Domain) {
+		c.Notef("mail for %s now goes where its MX record leads, and is no longer delivered here", r.Domain)
 	}
-	if slices.Contains(m.directory.Domains, domain) {
-		c.Notef("mail for %s now goes where its MX record leads, and is no longer delivered here", domain)
+	if detail, hint := r.Disagreement(); detail != "" && !ownZone {
+		c.Warnf("%s", detail)
+		c.Hint(hint)
 	}
-	if deferred {
-		c.Warnf("the public MX record of %s still leads here, so its mail is deferred until that changes", domain)
+}
+
+// warnOfShadow warns if the mail that the cluster sends to a send-only domain follows its undelegated zone.
+func warnOfShadow(c *cli.Context, finder *maildns.Finder, domain string) {
+	if finder.IsShadowed(c, domain) {
+		c.Warnf("this server's resolver answers from the cluster's zone, so mail from here to %s follows the MX records there", domain)
+		c.Hint("give them the provider's hosts: iwx-mail domain add " + domain + " --send-only --mx HOST")
 	}
-	return nil
 }
 
 // routeName returns the word for where a domain's mail goes at present.

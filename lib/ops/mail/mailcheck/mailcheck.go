@@ -5,9 +5,7 @@ package mailcheck
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -20,6 +18,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
 	dnsops "iwx/lib/ops/dns"
+	"iwx/lib/ops/mail/maildns"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -51,10 +50,17 @@ func Run(ctx context.Context, server *local.Server, directory *mail.Directory, o
 		return nil, err
 	}
 	outgoing.SmartHost = cmp.Or(directory.SmartHost, outgoing.SmartHost)
+	finder := maildns.NewFinder(server, cluster, directory.Domains)
+	answer := finder.Find(ctx, domain)
+	routing, err := maildns.Record(ctx, server, domain, answer)
+	if err != nil {
+		return nil, err
+	}
 	d := &domainChecker{
 		server: server, directory: directory,
 		inside: &dns.Defaults{Servers: cluster.Servers(), Mail: cluster.MailAddresses()},
-		domain: domain, resolver: newResolver(server), defaults: defaults, outgoing: outgoing,
+		domain: domain, resolver: resolver{finder.Public}, defaults: defaults, outgoing: outgoing,
+		finder: finder, answer: answer, routing: *routing,
 	}
 	WarnOfUnknownBackups(server, defaults)
 	d.checkNames(ctx)
@@ -74,7 +80,7 @@ func Run(ctx context.Context, server *local.Server, directory *mail.Directory, o
 	if !mailserver.Has(ctx, server.Root, mailserver.Rewriter) && d.forwardsOutside() {
 		d.add("SRS", "missing", condition.Warning, "postsrsd is not installed: when a forward fails, postmaster@"+domain+" is notified instead of the sender", host.FamilyOf(server.Root).InstallPackages("postsrsd"))
 	}
-	if slices.Contains(directory.Domains, domain) {
+	if slices.Contains(directory.Domains, domain) && (!routing.SendOnly || routing.Leaving) {
 		if err := d.checkServers(ctx, o.Limit); err != nil {
 			return nil, err
 		}
@@ -100,6 +106,9 @@ type domainChecker struct {
 	resolver  resolver
 	defaults  *dns.Defaults
 	outgoing  *mailserver.Outgoing
+	finder    *maildns.Finder
+	answer    maildns.Answer // about the domain's MX record
+	routing   mail.Routing   // after that answer
 	list      []condition.Condition
 }
 
@@ -144,28 +153,12 @@ func (d *domainChecker) checkInbound(ctx context.Context, addrs []netip.Addr, hi
 	}
 	d.addDNSResult("address", nil, condition.Failed, detail, hint)
 	if d.route().Filtered {
-		d.checkFilter(ctx)
+		d.checkRanges()
+		d.checkMX(hint)
 		return
 	}
-
-	servers, err := d.resolver.mx(ctx, d.domain)
-	detail = ""
-	if len(servers) == 0 {
-		detail = d.domain + " has no MX record"
-	} else if !slices.Contains(servers, host) && !d.resolver.leadsHere(ctx, d.domain, servers, d.defaults) {
-		detail = "mail for " + d.domain + " goes elsewhere, to " + strings.Join(servers, ", ")
-	}
-	d.addDNSResult("MX", err, condition.Failed, detail, hint+"\nif that is a filter: iwx-mail domain add "+d.domain+" --filter-from RANGE")
-	for _, node := range d.defaults.Backups {
-		detail = ""
-		if !slices.ContainsFunc(servers, func(name string) bool {
-			addrs, _ := d.resolver.addresses(ctx, name)
-			return slices.Contains(addrs, node.Addrs[0]) || len(addrs) > 0 && node.Addrs[0].IsPrivate() && name == dns.BackupHost(node.Name)+"."+d.domain
-		}) {
-			detail = "no MX record of " + d.domain + " leads to " + node.Name
-		}
-		d.addDNSResult("backup MX "+node.Name, err, condition.Warning, detail, hint)
-	}
+	d.checkMX(hint)
+	d.checkBackups(ctx, hint)
 }
 
 // checkNames checks the domain's DNS records for mail, and those of the addresses from which mail leaves.
@@ -177,16 +170,13 @@ func (d *domainChecker) checkNames(ctx context.Context) {
 	hint := fmt.Sprintf("iwx-mail domain add %s%s adds the missing records, or prints them", flag, d.domain)
 	addrs, err := d.resolver.addresses(ctx, host)
 	if err != nil {
-		if failed := (*net.DNSError)(nil); errors.As(err, &failed) {
-			err = errors.New(failed.Err)
-		}
-		d.add("DNS", "unknown", condition.Unknown, fmt.Sprintf("cannot look up the records of %s: %v", d.domain, err), "check the name server in /etc/resolv.conf: getent hosts "+host)
+		d.add("DNS", "unknown", condition.Unknown, fmt.Sprintf("cannot look up the records of %s: %v", d.domain, err), "check the name server in /etc/resolv.conf: dig "+host)
 		return
 	}
 	if !d.route().SendOnly {
 		d.checkInbound(ctx, addrs, hint)
 	} else {
-		d.checkElsewhere(ctx)
+		d.checkMX(hint)
 		addrs, _ = d.resolver.addresses(ctx, d.outgoing.HELO) // the mail host is another provider's
 	}
 

@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"iwx/lib/condition"
+	"iwx/lib/dns/lookup"
 	"iwx/lib/mail"
+	"iwx/lib/ops/mail/maildns"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -91,10 +93,10 @@ func (d *domainChecker) checkHELO(ctx context.Context, sources []netip.Addr) {
 // checkOutside tests what needs servers elsewhere: that each outgoing address reaches another domain's MX at port 25,
 // and that a blocklist answers this server's resolver.
 func (d *domainChecker) checkOutside(ctx context.Context, other string) {
-	hosts, err := d.resolver.mx(ctx, other)
+	hosts, err := lookUp(ctx, other, d.finder.Servers)
 	var addrs []netip.Addr
 	if err == nil {
-		addrs, err = d.resolver.addresses(ctx, append(hosts, other)[0]) // RFC 5321 §5.1
+		addrs, err = d.resolver.addresses(ctx, append(hosts, maildns.Server{Host: other})[0].Host) // RFC 5321 §5.1
 	}
 	if err == nil && len(addrs) == 0 {
 		err = fault.Errorf("%s has no mail server", other)
@@ -118,7 +120,7 @@ func (d *domainChecker) checkOutside(ctx context.Context, other string) {
 	}
 
 	// Every blocklist has this test entry (RFC 5782 §5). Spamhaus gives other answers to public resolvers.
-	listed, err := d.resolver.addresses(ctx, "2.0.0.127.zen.spamhaus.org")
+	listed, err := lookup.New(d.server.Root).Addresses(ctx, "2.0.0.127.zen.spamhaus.org")
 	detail := ""
 	if !slices.Contains(listed, netip.AddrFrom4([4]byte{127, 0, 0, 2})) {
 		detail = "Spamhaus blocks queries from this server's resolver, so rspamd misses a lot of spam"

@@ -3,10 +3,12 @@ package mailcheck
 import (
 	"context"
 	"fmt"
-	"strings"
+	"slices"
 
 	"iwx/lib/condition"
+	"iwx/lib/dns"
 	"iwx/lib/ops/mail/maildns"
+	"iwx/lib/sys/fault"
 )
 
 // NoRanges says what is missing while the address ranges of a domain's filter are unknown, and how to give them.
@@ -25,52 +27,57 @@ func Unresolved(domain, host string, sendOnly bool) (detail, hint string) {
 		"correct the name: " + command + " --mx HOST"
 }
 
-// checkFilter checks that the MX records of a domain lead to an outside filter, and that its ranges are known.
-func (d *domainChecker) checkFilter(ctx context.Context) {
+// checkRanges checks that the address ranges of a domain's filter are known.
+func (d *domainChecker) checkRanges() {
 	detail, hint := "", ""
 	if len(d.route().FilterFrom) == 0 {
 		detail, hint = NoRanges(d.domain)
 	}
 	d.addDNSResult("filter ranges", nil, condition.Warning, detail, hint)
-
-	hosts, err := maildns.PreferredMX(ctx, d.resolver, d.domain)
-	hint = "iwx-mail domain add " + d.domain + " --mx FILTER\nif it has no filter any more: iwx-mail domain add " +
-		d.domain + " --local-mx"
-	if err != nil || len(hosts) == 0 {
-		d.addDNSResult("MX", err, condition.Failed, d.domain+" has no MX record", hint)
-		return
-	}
-	for _, host := range hosts {
-		addrs, err := d.resolver.addresses(ctx, host)
-		if err != nil || len(addrs) == 0 {
-			detail, hint := Unresolved(d.domain, host, false)
-			d.addDNSResult("MX", err, condition.Failed, detail, hint)
-			return
-		}
-		if maildns.HasOwnAddress(addrs, d.defaults) {
-			d.addDNSResult("MX", nil, condition.Warning, "mail bypasses the filter: the MX record "+host+" leads to this cluster", hint)
-			return
-		}
-	}
-	d.addDNSResult("MX", nil, condition.OK, "", "")
 }
 
-// checkElsewhere checks that the MX records of a send-only domain do not lead to the cluster.
-func (d *domainChecker) checkElsewhere(ctx context.Context) {
-	hosts, err := maildns.PreferredMX(ctx, d.resolver, d.domain)
-	here := false
-	if err == nil {
-		here, err = maildns.AnyIsCluster(ctx, d.resolver, hosts, d.defaults)
-	}
-	hint := "name its provider: iwx-mail domain add " + d.domain + " --send-only --mx HOST\n" +
-		"or move its mail here: iwx-mail domain add " + d.domain
-	detail := "the MX record of " + d.domain + " points to this cluster (" + strings.Join(hosts, ", ") + "), "
+// checkMX compares the public MX record with the domain's route. addRecords is the hint for missing records.
+func (d *domainChecker) checkMX(addRecords string) {
+	answer, route := d.answer, d.route()
+	detail, hint := d.routing.Disagreement()
+	severity := condition.Failed
 	switch {
-	case !here:
-		d.addDNSResult("MX", err, condition.OK, "", "")
-	case d.directory.IsLeaving(d.domain):
-		d.addDNSResult("MX", nil, condition.Warning, detail+"so its mail is still delivered here", hint)
-	default:
-		d.addDNSResult("MX", nil, condition.Failed, detail+"which defers its mail", hint)
+	case answer.Err != nil:
+		d.add("MX", "unknown", condition.Unknown, fault.Message(answer.Err), fault.HintOf(answer.Err))
+		return
+	case route.Filtered && answer.Unresolved != "":
+		detail, hint = Unresolved(d.domain, answer.Unresolved, false)
+	case answer.MX == nil && d.routing.Leaving:
+		severity, detail = condition.Warning, answer.Missing+", so its mail is still delivered here"
+		hint = "name its provider: iwx-mail domain add " + d.domain + " --send-only --mx HOST"
+	case answer.MX == nil && route.SendOnly:
+		detail = ""
+	case answer.MX == nil && route.Filtered:
+		detail, hint = answer.Missing, "iwx-mail domain add "+d.domain+" --mx FILTER"
+	case answer.MX == nil:
+		detail, hint = answer.Missing, addRecords
+	case d.routing.Leaving, route.Filtered && answer.MX.Here: // The mail still arrives.
+		severity = condition.Warning
+	}
+	d.addDNSResult("MX", nil, severity, detail, hint)
+}
+
+// checkBackups checks that an MX record leads to each server in mail.backup_mx.
+func (d *domainChecker) checkBackups(ctx context.Context, hint string) {
+	var err error
+	if d.answer.Servers == nil {
+		err = d.answer.Err
+	}
+	for _, node := range d.defaults.Backups {
+		isNode := func(server maildns.Server) bool {
+			addrs, _ := d.resolver.addresses(ctx, server.Host)
+			isNamed := server.Host == dns.BackupHost(node.Name)+"."+d.domain
+			return slices.Contains(addrs, node.Addrs[0]) || len(addrs) > 0 && node.Addrs[0].IsPrivate() && isNamed
+		}
+		detail := ""
+		if !slices.ContainsFunc(d.answer.Servers, isNode) {
+			detail = "no MX record of " + d.domain + " leads to " + node.Name
+		}
+		d.addDNSResult("backup MX "+node.Name, err, condition.Warning, detail, hint)
 	}
 }
