@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"iwx/lib/site"
 	"iwx/lib/site/account"
@@ -25,8 +26,10 @@ const (
 	maxDirectories = 20
 	maxFiles       = 20
 	filesPerRule   = 2
-	maxRules       = 200  // that are matched against files
-	maxCandidates  = 5000 // files that they are matched against
+	maxRules       = 200             // that are matched against files
+	maxCandidates  = 5000            // files that they are matched against
+	maxPattern     = 2000            // bytes of a rule's regular expression
+	matchLimit     = 2 * time.Second // for matching all rules
 )
 
 // kind says why a URL is requested.
@@ -245,11 +248,13 @@ func (s *search) scan(ctx context.Context, docroot string, closed []*regexp.Rege
 	}
 	rules := lists.Filter(webconf.Rules(settings), func(r webconf.Rule) bool { return !strings.HasPrefix(r.Name, "php_") })
 	slices.SortStableFunc(rules, func(a, b webconf.Rule) int { return strings.Count(a.File, "/") - strings.Count(b.File, "/") })
+	ctx, cancel := context.WithTimeout(ctx, matchLimit)
+	defer cancel()
 	for i, rule := range rules {
 		if rule.CoversDirectory() {
 			s.add(&s.pages, guardedPage, path.Join(docroot, path.Dir(rule.File)), "/")
 		}
-		if i >= maxRules || ctx.Err() != nil {
+		if i >= maxRules || len(rule.Scope) > maxPattern || ctx.Err() != nil {
 			continue
 		}
 		scope := webconf.Compile(rule.Scope)
