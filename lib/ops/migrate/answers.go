@@ -45,7 +45,8 @@ func (r *run) compareAnswers(pages *answers.Watch) {
 // suspendOpened takes a copy offline, even after an interrupt, and returns the error that says why.
 func (r *run) suspendOpened(opened answers.Finding) error {
 	flags := await.Flags{Asked: true, Timeout: time.Minute}
-	err := cascade.Edit(context.WithoutCancel(r.ctx), r.server, opened.Domain, "suspended site", flags, func(_ *plan.Plan, s *site.Site) error {
+	ctx := context.WithoutCancel(r.ctx)
+	err := cascade.Edit(ctx, r.server, opened.Domain, "suspended site", flags, func(_ *plan.Plan, s *site.Site) error {
 		s.SetSuspended(true)
 		return nil
 	})

@@ -51,7 +51,8 @@ func (e *Editor) checkSourceStaysPrivate(ch *Change, before map[string]*state.Si
 		}
 		wrong.Add(fault.Hint(publishingError(edit.Before, edit.After),
 			"to take it offline: iwx-site program stop %[1]s %[2]s\n"+
-				"to serve that directory anyway: iwx-site program delete %[1]s %[2]s --publish", edit.After.Domain, edit.Before.WebApplication().Name))
+				"to serve that directory anyway: iwx-site program delete %[1]s %[2]s --publish",
+			edit.After.Domain, edit.Before.WebApplication().Name))
 	}
 	return wrong.Join()
 }

@@ -30,6 +30,7 @@ var errTooMany = fmt.Errorf("one command compares at most %d sites", maxSites)
 type Watch struct {
 	server *local.Server
 	sites  []*watched
+	asked  bool // there were requests before the change
 }
 
 // watched is one site of a Watch.
@@ -106,6 +107,7 @@ func (w *Watch) askBefore(ctx context.Context) {
 			questions = append(questions, question{site: s.before, names: s.before.Names(), path: t.oldPath, file: t.isFile(), reply: &t.was})
 		}
 	}
+	w.asked = len(questions) > 0
 	ask(ctx, w.server, questions, false)
 }
 
@@ -171,6 +173,10 @@ func (w *Watch) askAfter(ctx context.Context) {
 				questions = append(questions, question{site: s.after, names: names, path: t.newPath, file: t.isFile(), reply: &t.is})
 			}
 		}
+	}
+	if w.asked && len(questions) == 0 {
+		// The first round may have used up the reload that this change would have shared. After an error, the daemon reloads.
+		_ = AwaitReload(ctx, w.server)
 	}
 	ask(ctx, w.server, questions, true)
 }
