@@ -1,8 +1,10 @@
 package archive
 
 import (
+	"maps"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"iwx/lib/site"
@@ -90,6 +92,16 @@ type home struct {
 
 // oldHome returns the home that Account.OldHome stands for.
 func oldHome(dir string) home { return home{dir, site.HomeName} }
+
+// MoveLink returns the target that a symbolic link in the user's directory gets in an archive, and false if an archive
+// would leave it out. prefixes maps the absolute paths of the user's files to directories of that tree.
+func MoveLink(name, target string, prefixes map[string]string) (moved string, keep bool) {
+	var homes []home
+	for _, prefix := range slices.Sorted(maps.Keys(prefixes)) {
+		homes = append(homes, home{prefix, prefixes[prefix]})
+	}
+	return judge(placeOf(path.Join(FilesDir, name)), target, homes)
+}
 
 // judge decides on a symbolic link, and returns the target to create it with. That target is relative, and has ".."
 // only at its start, where it climbs real directories. No chain of such links can leave the user's files.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
+	"maps"
 	"slices"
 	"time"
 
@@ -129,6 +130,49 @@ func (s *Store) SitesAt(ctx context.Context, user string, at time.Time) (list []
 		})
 	})
 	return list, err
+}
+
+// SitesLost returns the sites that a user had before a time, and that are not among present, according to the baseline.
+// They were split off or deleted, and their files may still be in the user's directory; purged ones are left out.
+func (s *Store) SitesLost(ctx context.Context, user string, present []*site.Site, at time.Time) (list []*site.Site, err error) {
+	last := map[int64]site.Spec{} // by the time of creation, which a rename keeps
+	err = s.view(ctx, func(t *tx) error {
+		return t.eachOrdered(`"user":"`+user+`"`, func(_ uint64, queued time.Time, spec site.Spec) {
+			id := spec.CreatedAt.UnixNano()
+			isOldName := spec.Deleted && last[id].Domain != spec.Domain
+			if spec.User == user && !queued.After(at) && !isOldName {
+				last[id] = spec
+			}
+		})
+	})
+	if err != nil {
+		return nil, err
+	}
+	uids := map[uint32]bool{} // Another UID is that of an earlier account with this name.
+	for _, other := range present {
+		id := other.CreatedAt.UnixNano()
+		uids[last[id].UID] = true
+		delete(last, id)
+	}
+	if len(last) == 0 {
+		return nil, nil
+	}
+	purged, err := getAll(ctx, s, func(created *time.Time) []any { return []any{asJSON(created)} },
+		`SELECT json_quote(json_extract(site, '$.created_at')) FROM former_site WHERE user = ? AND json_extract(site, '$.purged')`, user)
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range slices.Sorted(maps.Keys(last)) {
+		spec := last[id]
+		if !uids[spec.UID] || spec.Deleted && slices.ContainsFunc(purged, spec.CreatedAt.Equal) {
+			continue
+		}
+		if spec.Deleted { // Its database was dropped, so one with that name is a new one.
+			spec.Database = ""
+		}
+		list = append(list, &spec.Site)
+	}
+	return list, nil
 }
 
 // A SiteEvent says whose a site was after one change of it.

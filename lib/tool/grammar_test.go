@@ -127,7 +127,8 @@ func freeText() map[string]string {
 		"iwx-standby":       "--until",
 		"iwx-site": "--user --alias --quota --mail-hourly --docroot --redirect --proxy --cache --cache-ignore --cache-keep " +
 			"--login-limit --shield --spread --memory --cpu --tasks --database-connections --query-timeout --index --close --no-close " +
-			"--app-dir --dir --env-file --static --program --drop --open --share --month --since add:domain copy new",
+			"--app-dir --dir --env-file --static --program --drop --open --share --month --since --with-path --with-database " +
+			"add:domain copy new",
 	}
 }
 

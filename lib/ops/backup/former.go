@@ -143,14 +143,17 @@ func (c *crossing) withCopyHint(err error) error {
 func (c *crossing) prepare(stage staged) error {
 	c.staged = ownership.Tree{Site: c.site, Root: c.Root, Dir: stage.path(c.tenure.dir)}
 	list := describedSites(c.former, c.tenure.dir, c.staged.Has)
-	isOurs := func(s *site.Site) bool { return identityOf(s) == c.tenure.identity }
-	owners, err := ownership.FindRecorded(c.ctx, c.Root, list, c.staged.Dir, isOurs)
+	then := &site.Site{Account: list[0].Account} // If the site was not there at the time, it owns nothing.
+	if i := slices.IndexFunc(list, func(s *site.Site) bool { return identityOf(s) == c.tenure.identity }); i >= 0 {
+		then = list[i]
+	}
+	earlier, err := c.Store.SitesLost(c.ctx, c.tenure.user, list, c.found.Time)
 	if err != nil {
 		return err
 	}
-	then := &site.Site{Account: list[0].Account} // If the site was not there at the time, it owns nothing.
-	if i := slices.IndexFunc(list, isOurs); i >= 0 {
-		then = list[i]
+	owners, err := ownership.FindRecorded(c.ctx, c.Root, list, c.staged.Dir, then, earlier...)
+	if err != nil {
+		return err
 	}
 	present, err := c.sitesOfUser(c.site)
 	if err != nil {
@@ -158,20 +161,11 @@ func (c *crossing) prepare(stage staged) error {
 	}
 	copies := counterparts(c.former, then, c.site, site.AllDatabases(present))
 
-	selection := owners.Select(then, ownership.Choice{})
-	part := share{what: c.what, named: c.User != "", relation: func(name string) ownership.Relation {
-		relation := owners.Of(then, name)
-		if relation == ownership.Shared && selection.Takes(name) { // The site's settings name it.
-			return ownership.Own
-		}
-		return relation
-	}}
-	for _, of := range site.AllDatabases(list) {
-		part.logins = append(part.logins, database.LoginFiles(of)...)
-	}
-	c.scope = part.scope(owners.Below("."))
+	selection := owners.Select(then, choiceOf(c.what, c.User != "", owners.Of(then, c.what)))
+	c.scope = scopeOf(selection, c.what, site.AllDatabases(list))
 	c.scope.paths = lists.Filter(c.scope.paths, c.staged.Has)
-	dumps, err := c.chooseDumps(owners.Databases(then, ownership.Own, ownership.Shared, ownership.Unassigned), selection, copies)
+	candidates := owners.Databases(then, ownership.Own, ownership.Shared, ownership.Unassigned, ownership.Former)
+	dumps, err := c.chooseDumps(candidates, selection, copies)
 	if err != nil {
 		return err
 	}
@@ -207,6 +201,11 @@ func (c *crossing) warnOfShared(selection *ownership.Selection) {
 	}
 	if len(left) > 0 {
 		c.Warnf("other sites of that account used these too, so they are left out: %s", human.JoinAtMost(left, 10))
+	}
+	missing := lists.Map(slices.Concat(selection.Broken, selection.Missing), func(l ownership.Link) string { return l.Target })
+	if len(missing) > 0 {
+		c.Warnf("the site's files refer to these, which are left out: %s", human.JoinAtMost(lists.Unique(missing), 10))
+		c.Hint("to restore one, repeat the command with: --user " + c.tenure.user + " --path " + queue.Quote(missing[0]))
 	}
 }
 
@@ -270,10 +269,19 @@ func (c *crossing) adapt(then *site.Site, copies map[string]*site.Database) erro
 	tree := c.staged
 	tree.Site = then
 	c.relocation = migrate.NewRelocation(tree, c.former, c.site.Dir, logins)
-	unadapted, err := c.relocation.Files(c.ctx)
+	moved, err := c.relocation.Files(c.ctx)
 	if err != nil {
 		return err
 	}
+	for _, name := range moved.Unmasked { // The snapshot still has them.
+		if err := os.Remove(path.Join(c.staged.Dir, name)); err != nil {
+			return err
+		}
+	}
+	if len(moved.Unlinked) > 0 {
+		c.Warnf("these links led outside account %s, so they are left out: %s", c.tenure.user, human.JoinAtMost(moved.Unlinked, 10))
+	}
+	unadapted := lists.Unique(slices.Concat(moved.Unadapted, moved.Public))
 	if len(unadapted) > 0 {
 		c.Warnf("these files could not be adapted to account %s, and get no database password of account %s: %s", c.site.User, c.tenure.user, human.JoinAtMost(unadapted, 10))
 		c.Hint("the present logins are in " + c.onDisk(c.site.Home, "database*.php"))

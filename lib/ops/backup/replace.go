@@ -171,11 +171,15 @@ func (r *Recovery) replaceSite(present []*site.Site, live *ownership.Map, wanted
 	if found, err = r.repository.CopyExcept(r.ctx, found.Snapshot, dir, omitted); err != nil {
 		return err
 	}
+	departed, err := r.departedSince(present, found.Snapshot)
+	if err != nil {
+		return err
+	}
 	missing := ""
 	err = r.extract(s, found, func(stage staged) error {
 		then := ownership.Tree{Site: s, Root: r.Root, Dir: stage.path(dir)}
 		root, _ := then.Resolve(s.RelativeRoot())
-		owners, err := ownership.Find(r.ctx, r.Root, list, then.Dir)
+		owners, err := ownership.Find(r.ctx, r.Root, list, then.Dir, sitesOfDepartures(departed)...)
 		if err != nil {
 			return err
 		}
@@ -183,10 +187,7 @@ func (r *Recovery) replaceSite(present []*site.Site, live *ownership.Map, wanted
 			return owners.Of(s, name) == ownership.Own && !slices.ContainsFunc(omitted, func(dir string) bool { return ownership.Within(name, dir) })
 		}}
 		sc.paths = slices.DeleteFunc(owners.Paths(s, ownership.Own), func(name string) bool { return !sc.covers(name) })
-		sc, err = r.withoutDeparted(sc, then, found.Snapshot)
-		if err != nil {
-			return err
-		}
+		sc = r.withoutDeparted(sc, owners, s, departed)
 		switch {
 		case len(sc.paths) == 0 || root != "" && !sc.covers(root):
 			return fault.Hint(fault.New(fault.Failed, "another site of user %s is served from %s too", s.User, cmp.Or(root, s.RelativeRoot())),
@@ -234,18 +235,18 @@ func (r *Recovery) rollBack(s *site.Site, found snapshot.Copy, dir string, sc sc
 	if err != nil {
 		return err
 	}
-	departed, err := r.departedSince(s, found.Snapshot)
+	departed, err := r.departedSince(list, found.Snapshot)
 	if err != nil {
 		return err
 	}
-	// A dry run only needs the files if the snapshot may lack a document root, or has a site that has left the account.
+	// A dry run only needs the files if the snapshot may lack a document root, or has a site that has departed.
 	rootChanged := slices.ContainsFunc(list, func(s *site.Site) bool { return r.formerRoot(s) != s.RelativeRoot() })
 	if r.DryRun && !rootChanged && len(departed) == 0 {
 		return r.printRollback(s, found, dir, sc)
 	}
 	return r.extract(s, found, func(stage staged) error {
 		then := ownership.Tree{Site: s, Root: r.Root, Dir: stage.path(dir)}
-		sc, err := r.withoutDeparted(sc, then, found.Snapshot)
+		sc, err := r.spareDeparted(sc, then, list, departed)
 		if err != nil {
 			return err
 		}

@@ -51,37 +51,27 @@ func counterparts(former *archive.Account, then, now *site.Site, present []*site
 	return copies
 }
 
-// A share is what a site gets from the snapshot of a former account.
-type share struct {
-	what     string                               // the path that was asked for
-	named    bool                                 // the administrator has named the former account too
-	relation func(name string) ownership.Relation // of a path to the site, at that time
-	logins   []string                             // the files with the former account's database logins
+// choiceOf returns what the restore of a path from a former account adds to the site's own files. For that, the
+// administrator has to name both the account and a path that is less than a whole home, and not another site's.
+func choiceOf(what string, named bool, relation ownership.Relation) ownership.Choice {
+	isWhole := what == site.HomeName || what == site.SitesName
+	if !named || isWhole || !ownership.IsContent(what) || relation == ownership.Foreign {
+		return ownership.Choice{}
+	}
+	return ownership.Choice{Paths: []string{what}}
 }
 
-// covers reports whether a path crosses to the site's present account. It has to be the site's own. Otherwise it must not
-// be another site's, and the administrator must have named both the account and a path that is less than a whole home.
-func (s share) covers(name string) bool {
-	if !ownership.IsContent(name) || !ownership.Within(name, s.what) || slices.Contains(s.logins, name) {
-		return false
+// scopeOf returns the selected files at or below the path what, without the login files of the former account's databases.
+func scopeOf(selection *ownership.Selection, what string, databases []*site.Database) scope {
+	var logins []string
+	for _, of := range databases {
+		logins = append(logins, database.LoginFiles(of)...)
 	}
-	switch s.relation(name) {
-	case ownership.Own:
-		return true
-	case ownership.Foreign:
-		return false
+	sc := scope{borders: lists.Unique(slices.Concat(selection.Borders(), logins, []string{what}))}
+	sc.covers = func(name string) bool {
+		return ownership.IsContent(name) && ownership.Within(name, what) && selection.Takes(name) && !slices.Contains(logins, name)
 	}
-	return s.named && s.what != "." && s.what != site.HomeName && s.what != site.SitesName
-}
-
-// scope returns the files of the share. claimed lists the paths that any site has claimed.
-func (s share) scope(claimed []string) scope {
-	sc := scope{covers: s.covers, borders: slices.Concat(claimed, s.logins, []string{s.what})}
-	for _, name := range lists.Unique(slices.Concat(sc.borders, []string{site.HomeName, site.RootName, site.SitesName})) {
-		if s.covers(name) && !s.covers(path.Dir(name)) {
-			sc.paths = append(sc.paths, name)
-		}
-	}
+	sc.paths = lists.Filter(sc.borders, func(name string) bool { return sc.covers(name) && !sc.covers(path.Dir(name)) })
 	slices.Sort(sc.paths)
 	return sc
 }

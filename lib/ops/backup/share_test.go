@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"iwx/lib/archive"
-	"iwx/lib/database"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
 )
@@ -51,13 +50,12 @@ func TestShareOfAFormerAccount(t *testing.T) {
 		}
 		former := &archive.Account{User: "ann", Sites: test.sites, Databases: []site.Database{{Name: "ann"}, {Name: "ann_shop"}}}
 		list := describedSites(former, "/missing/ann", staged.Has)
-		owners, err := ownership.FindRecorded(t.Context(), "", list, staged.Dir, func(s *site.Site) bool { return s == list[0] })
+		owners, err := ownership.FindRecorded(t.Context(), "", list, staged.Dir, list[0])
 		if err != nil {
 			t.Fatal(err)
 		}
-		part := share{what: test.what, named: test.named, logins: database.LoginFiles(list[0].OwnDatabase())}
-		part.relation = func(name string) ownership.Relation { return owners.Of(list[0], name) }
-		if err := part.scope(owners.Below(".")).prune(staged, "."); err != nil {
+		selection := owners.Select(list[0], choiceOf(test.what, test.named, owners.Of(list[0], test.what)))
+		if err := scopeOf(selection, test.what, site.AllDatabases(list)).prune(staged, "."); err != nil {
 			t.Fatal(err)
 		}
 		var left []string

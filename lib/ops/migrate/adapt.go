@@ -1,14 +1,11 @@
 package migrate
 
 import (
-	"bytes"
-	"os"
 	"path"
 	"slices"
 	"strings"
 
 	"iwx/lib/archive"
-	"iwx/lib/database"
 	"iwx/lib/ops/sites/appurl"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
@@ -45,47 +42,29 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 		}
 		a.domain, reasons, r.result.Notes = s.Domain, shared, append(r.result.Notes, notes...)
 	}
-	public, err := ownership.FindPublic(r.ctx, tree, []*site.Site{original})
+	relocation := &Relocation{adapter: *a, tree: tree, newOwner: r.moving}
+	if !r.moving {
+		variablesFiles := tree.VariablesFiles()
+		relocation.inspect = func(name string, text []byte) {
+			if path.Base(name) == appurl.WordPressFile && multisite().Match(text) {
+				reasons = append(reasons, name+" sets up a WordPress network, which redirects to the original until you change its domains there and in the copy's database")
+			}
+			if path.Base(name) == ".htaccess" && appurl.Pattern(original).Match(text) || appurl.IsSet(text, original) {
+				r.Skip("%s contains the original's address, and may redirect visitors there", name)
+			} else if appurl.ListsHosts(name, variablesFiles) && appurl.Mentions(text, original) {
+				r.Skip("%s contains the original's domain; the copy may refuse its visitors until you change that", name)
+			}
+		}
+	}
+	moved, err := relocation.Files(r.ctx)
 	if err != nil {
 		return err
 	}
-	var changed []string
-	variablesFiles := tree.VariablesFiles()
-	err = r.eachText(func(in *os.Root, name string, old []byte, whole bool) error {
-		text, clean := a.adaptIfEditable(name, old, whole)
-		if !bytes.Equal(text, old) {
-			for _, d := range l.copies {
-				if public.Reveals(name, text, []byte(d.Password)) {
-					text = bytes.ReplaceAll(text, []byte(d.Password), nil)
-					r.Skip("%s gets no database password, because visitors may be able to download it; check the original's too", name)
-				}
-			}
-			if path.Dir(name) != site.HomeName || !bytes.Contains(text, []byte(database.LoginMark)) {
-				changed = append(changed, name)
-			}
-			if err := in.WriteFile(path.Base(name), text, 0o600); err != nil {
-				return err
-			}
-		}
-		if !clean {
-			reasons = append(reasons, "the settings in "+name+" still name the original's database, login or directory")
-		}
-		if r.moving && !clean {
-			return r.withholdPasswords(in, name, text, whole, &a.logins)
-		}
-		if r.moving {
-			return nil
-		}
-		if path.Base(name) == appurl.WordPressFile && multisite().Match(text) {
-			reasons = append(reasons, name+" sets up a WordPress network, which redirects to the original until you change its domains there and in the copy's database")
-		}
-		if path.Base(name) == ".htaccess" && appurl.Pattern(original).Match(text) || appurl.IsSet(text, original) {
-			r.Skip("%s contains the original's address, and may redirect visitors there", name)
-		} else if appurl.ListsHosts(name, variablesFiles) && appurl.Mentions(text, original) {
-			r.Skip("%s contains the original's domain; the copy may refuse its visitors until you change that", name)
-		}
-		return nil
-	})
+	r.notePasswords(moved)
+	changed := moved.Changed
+	for _, name := range moved.Unadapted {
+		reasons = append(reasons, "the settings in "+name+" still name the original's database, login or directory")
+	}
 	for i, p := range s.Programs {
 		text, clean := a.replace([]byte(strings.Join(p.Command, "\x00")))
 		if s.Programs[i].Command = strings.Split(string(text), "\x00"); !clean {
@@ -117,32 +96,24 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 	} else if original.Suspended && !r.moving {
 		r.Skip("%s is suspended, which does not carry over to the copy; to suspend that too: iwx-site suspend %s", original.Domain, s.Domain)
 	}
-	return err
+	return nil
 }
 
-// withholdPasswords overwrites the database passwords that are left in a file, since they open the databases of an
-// account that the site is leaving.
-func (r *run) withholdPasswords(in *os.Root, name string, text []byte, whole bool, l *logins) error {
-	masked := l.mask(text)
-	switch {
-	case bytes.Equal(masked, text):
-		return nil
-	case !whole:
+// notePasswords warns of the files whose database passwords could not simply be replaced.
+func (r *run) notePasswords(moved *Relocated) {
+	for _, name := range moved.Public {
+		r.Skip("%s gets no database password, because visitors may be able to download it; check the original's too", name)
+	}
+	for _, name := range moved.Masked {
+		r.Skip("a database password of account %s is overwritten in the copy of %s", r.copyOf, name)
+	}
+	for _, name := range moved.Unmasked {
 		r.Skip("%s is too large to edit, and contains a database password of account %s; change that password", name, r.copyOf)
-		return nil
 	}
-	r.Skip("a database password of account %s is overwritten in the copy of %s", r.copyOf, name)
-	return in.WriteFile(path.Base(name), masked, 0o600)
 }
 
-// adaptIfEditable is adapt for what readText has read. It leaves a part of a large file and serialized data as they are.
-func (a *adapter) adaptIfEditable(name string, old []byte, whole bool) (_ []byte, clean bool) {
-	text, clean := a.adapt(name, old)
-	if !bytes.Equal(text, old) && (!whole || serialized().Match(old)) {
-		return old, false
-	}
-	return text, clean
-}
+// isEditable reports whether what readText has read is a whole file, and has no serialized data.
+func isEditable(text []byte, whole bool) bool { return whole && !serialized().Match(text) }
 
 // adapt returns the text of a file for the clone, and whether it is free of the original's logins.
 func (a *adapter) adapt(name string, text []byte) (_ []byte, clean bool) {

@@ -32,7 +32,9 @@ import (
 // Export is some sites of one user, with everything that belongs to them and to that user.
 type Export struct {
 	*archive.Account
-	Notes []string // how the user's files and databases were divided, a sentence each
+	Notes     []string // how the user's files and databases were divided, a sentence each
+	Warnings  []string // about what the site refers to and lacks
+	HasExtras bool     // it includes more than what belongs to the site
 
 	server    *local.Server
 	ctx       context.Context
@@ -44,20 +46,117 @@ type Export struct {
 	catalog   *accounts.Catalog
 }
 
-// NewExport describes a site, or with wholeUser all the sites of its user.
-func NewExport(ctx context.Context, server *local.Server, s *site.Site, wholeUser bool) (*Export, error) {
-	e, err := describeSites(ctx, server, s, wholeUser, nil)
+// NewExport describes a site, or with wholeUser all the sites of its user. A site comes with everything that it may
+// need, unless there is a choice: it then has what a split would give it, and none of the account's logins.
+func NewExport(ctx context.Context, server *local.Server, s *site.Site, wholeUser bool, choice *ownership.Choice) (*Export, error) {
+	var selection *ownership.Selection
+	if choice != nil {
+		list, err := sites.OfUser(ctx, server, s)
+		if err != nil {
+			return nil, err
+		}
+		selection, err = selectParts(ctx, server, list, *choice)
+		if err != nil {
+			return nil, err
+		}
+	}
+	e, err := describeSites(ctx, server, s, wholeUser, selection)
 	if err != nil {
 		return nil, err
 	}
-	if e.selection != nil && e.Crontab != "" {
-		e.Notes = append(e.Notes, "included, but shared with other sites: the crontab")
+	switch {
+	case choice != nil:
+		e.dropAccountParts()
+		e.noteSelection()
+		e.Warnings = missingSteps(selection).Warnings()
+	case !wholeUser:
+		if e.selection != nil {
+			e.noteAccountParts()
+		}
+		if err := e.noteFormerSites(s); err != nil {
+			return nil, err
+		}
 	}
 	return e, e.describeDomains()
 }
 
-// describeSites is NewExport without zones and mail. For one of several sites, selection says what to include; if it is
-// nil, that is all that the site may need.
+// dropAccountParts leaves out what belongs to the account as a whole. Database users stay if the site may log in as them.
+func (e *Export) dropAccountParts() {
+	e.Keys, e.Password, e.Crontab = nil, "", ""
+	e.DatabaseUsers = lists.Filter(e.DatabaseUsers, func(u site.DatabaseUser) bool {
+		return len(u.Grants) > 0 || e.selection.TakesDatabase(u.Name)
+	})
+}
+
+// noteAccountParts names what dropAccountParts would leave out.
+func (e *Export) noteAccountParts() {
+	var parts []string
+	if e.Crontab != "" {
+		parts = append(parts, "the crontab")
+	}
+	if len(e.Keys) > 0 {
+		parts = append(parts, "the authorized SSH keys")
+	}
+	if e.Password != "" {
+		parts = append(parts, "the SFTP password")
+	}
+	e.noteExtra("shared with other sites", parts)
+}
+
+// noteFormerSites names what the archive has of sites that were split off or deleted.
+func (e *Export) noteFormerSites(s *site.Site) error {
+	list, err := sites.OfUser(e.ctx, e.server, s)
+	if err != nil {
+		return err
+	}
+	former, err := e.server.Store.SitesLost(e.ctx, s.User, list, e.server.Now())
+	if err != nil || former == nil {
+		return err
+	}
+	owners, err := ownership.Find(e.ctx, e.server.Root, list, "", former...)
+	if err != nil {
+		return err
+	}
+	var left []string
+	for _, of := range owners.Databases(s, ownership.Former) {
+		if slices.Contains(database.Names(e.dumped), of.Name) {
+			left = append(left, "database "+of.Name)
+		}
+	}
+	left = append(left, slices.DeleteFunc(owners.Paths(s, ownership.Former), e.skips)...)
+	e.noteExtra(leftByFormer, left)
+	return nil
+}
+
+const leftByFormer = "left by sites that were split off or deleted"
+
+// noteSelection says what is included without being the site's own, and what is left out.
+func (e *Export) noteSelection() {
+	selection := e.selection
+	notKnown := "not known to belong to " + e.sites[0].Domain
+	e.noteExtra("shared with other sites", partsOf(selection, ownership.Shared, true))
+	e.noteExtra(notKnown, partsOf(selection, ownership.Unassigned, true))
+	e.noteExtra(leftByFormer, partsOf(selection, ownership.Former, true))
+	e.noteExtra("used only by other sites", partsOf(selection, ownership.Foreign, true))
+	e.note("left out, because it is shared with other sites", partsOf(selection, ownership.Shared, false))
+	e.note("left out, because it is "+notKnown, partsOf(selection, ownership.Unassigned, false))
+	e.note("left out, because it was "+leftByFormer, partsOf(selection, ownership.Former, false))
+	e.note("left out, because only other sites use it", partsOf(selection, ownership.Foreign, false))
+}
+
+func (e *Export) noteExtra(why string, list []string) {
+	e.HasExtras = e.HasExtras || len(list) > 0
+	e.note("included, but "+why, list)
+}
+
+func (e *Export) note(text string, list []string) {
+	if len(list) > 0 {
+		e.Notes = append(e.Notes, text+": "+human.JoinAtMost(list, 20))
+	}
+}
+
+// describeSites is NewExport without zones and mail. selection says what to include; if it is nil, that is all that
+// the site may need.
 func describeSites(ctx context.Context, server *local.Server, s *site.Site, wholeUser bool, selection *ownership.Selection) (*Export, error) {
 	list, err := sites.OfUser(ctx, server, s)
 	if err != nil {
@@ -67,10 +166,17 @@ func describeSites(ctx context.Context, server *local.Server, s *site.Site, whol
 	if wholeUser {
 		slices.SortStableFunc(e.sites, func(a, b *site.Site) int { return a.CreatedAt.Compare(b.CreatedAt) })
 	}
-	if e.dumped = site.AllDatabases(list); !wholeUser && len(list) > 1 {
-		if err := e.keepOnly(s); err != nil {
+	e.dumped = site.AllDatabases(list)
+	if selection == nil && !wholeUser && len(list) > 1 {
+		owners, err := ownership.Find(ctx, server.Root, list, "")
+		if err != nil {
 			return nil, err
 		}
+		e.selection = owners.Select(s, ownership.Choice{Unassigned: true})
+		e.noteSelection()
+	}
+	if e.selection != nil {
+		e.keepOnly(s)
 	}
 	if e.catalog, err = accounts.Read(ctx, server, s.User); err == nil {
 		err = e.catalog.AddSecrets(ctx, s.User)
@@ -131,36 +237,12 @@ func (e *Export) describeDomains() error {
 	return cmp.Or(err, keysErr, accounts.EachMailSet(e.ctx, e.server, e.Account, (*dns.Zone).DropCopies))
 }
 
-// keepOnly leaves out what is not selected for one of several sites.
-func (e *Export) keepOnly(s *site.Site) error {
-	if e.selection == nil {
-		if err := e.selectAllNeeded(s); err != nil {
-			return err
-		}
-	}
+// keepOnly leaves out what is not selected for a site.
+func (e *Export) keepOnly(s *site.Site) {
 	all := e.dumped
 	e.sites = []*site.Site{s}
 	e.dumped = lists.Filter(all, func(of *site.Database) bool { return e.selection.TakesDatabase(of.Name) })
 	e.omitted = lists.Filter(all, func(of *site.Database) bool { return !e.selection.TakesDatabase(of.Name) })
-	return nil
-}
-
-// selectAllNeeded leaves out what belongs to the other sites of the user of s. Whatever s may need stays in, and is named.
-func (e *Export) selectAllNeeded(s *site.Site) error {
-	owners, err := sites.Owners(e.ctx, e.server, s)
-	if err != nil {
-		return err
-	}
-	e.selection = owners.Select(s, ownership.Choice{Unassigned: true})
-	note := func(text string, r ownership.Relation) {
-		if list := owners.List(s, r); len(list) > 0 {
-			e.Notes = append(e.Notes, text+": "+human.JoinAtMost(list, 20))
-		}
-	}
-	note("included, but shared with other sites", ownership.Shared)
-	note("included, but not known to belong to "+s.Domain, ownership.Unassigned)
-	note("left out, because only other sites use it", ownership.Foreign)
-	return nil
 }
 
 // describeDatabases adds the databases and their users, with the passwords that these have now: a customer can

@@ -16,6 +16,7 @@ import (
 	"iwx/lib/ops/sites/lifecycle"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
+	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -76,7 +77,8 @@ func (m *Split) plan(choice ownership.Choice) (err error) {
 	if err := m.checkUser(); err != nil {
 		return err
 	}
-	if err := m.selectParts(choice); err != nil {
+	m.selection, err = selectParts(m.ctx, m.server, append([]*site.Site{s}, m.others...), choice)
+	if err != nil {
 		return err
 	}
 	m.export, err = m.describe()
@@ -185,45 +187,6 @@ func (m *Split) checkLeftover(earlier *state.SiteRow) error {
 	return nil
 }
 
-// selectParts divides the account's files and databases.
-func (m *Split) selectParts(choice ownership.Choice) (err error) {
-	s := m.site
-	choice.Paths, err = resolvePaths(ownership.Live(m.server.Root, s), choice.Paths)
-	if err != nil {
-		return err
-	}
-	for _, name := range choice.Databases {
-		if _, err := sites.FindDatabase(m.ctx, m.server, s, name); err != nil {
-			return err
-		}
-	}
-	var owners *ownership.Map
-	if choice.Unassigned {
-		owners, err = sites.Owners(m.ctx, m.server, s)
-	} else {
-		owners, err = ownership.FindForNewOwner(m.ctx, m.server.Root, append([]*site.Site{s}, m.others...))
-	}
-	if err != nil {
-		return err
-	}
-	m.selection = owners.Select(s, choice)
-	return nil
-}
-
-// resolvePaths returns the paths that the administrator has named, relative to the user's directory, and the symbolic
-// links that lead to them.
-func resolvePaths(tree ownership.Tree, names []string) (paths []string, err error) {
-	for _, name := range names {
-		resolved, links := tree.Resolve(name)
-		if !ownership.IsContent(resolved) || !tree.Has(resolved) {
-			return nil, fault.Hint(fault.New(fault.Usage, "user %s has no file or directory %.200q", tree.Site.User, name),
-				"give a path that begins with %s, %s or %s, as in the list of --dry-run", site.HomeName, site.RootName, site.SitesName)
-		}
-		paths = slices.Concat(paths, links, []string{resolved})
-	}
-	return paths, nil
-}
-
 // describe returns the export of the selection. It lacks the logins of the old account, which must never open the new
 // one, not even while the copy is provisional.
 func (m *Split) describe() (*Export, error) {
@@ -275,7 +238,7 @@ func (m *Split) list() error {
 		partSteps("database", m.selection.Databases, newNames),
 		m.handover.Steps,
 		stayingSteps(s),
-		suspensionSteps(s, m.User, unadaptable),
+		suspensionSteps(s, m.User, unadaptable, m.selection),
 		tieSteps(m.selection, roots, services),
 		lifecycle.References(m.others, s.Domain, wordsFor(s, m.selection)),
 		copies)
@@ -363,16 +326,29 @@ func reason(r ownership.Relation) string {
 		return "is shared with other sites"
 	case ownership.Foreign:
 		return "belongs to other sites"
+	case ownership.Former:
+		return "was left by a site that was split off or deleted"
 	}
 	return "belongs to no site"
+}
+
+// missingSteps warns of the paths that the selected files lead to or name, and that stay behind.
+func missingSteps(selection *ownership.Selection) (steps plan.Steps) {
+	const most = 20
+	for _, link := range selection.Broken {
+		steps.Warn("leave", "path", link.Target, "is not copied, so the link %s will lead nowhere", link.Name)
+	}
+	for _, named := range selection.Missing[:min(most, len(selection.Missing))] {
+		steps.Warn("leave", "path", named.Target, "is not copied, but %s names it; if the site needs it, add --with-path %s",
+			named.Name, queue.Quote(named.Target))
+	}
+	return steps
 }
 
 // tieSteps warns of what still connects the selected files with the old account. roots has the document roots of the
 // sites that stay, by domain, and services has the result of appurl.Services.
 func tieSteps(selection *ownership.Selection, roots, services map[string]string) (steps plan.Steps) {
-	for _, link := range selection.Broken {
-		steps.Warn("leave", "path", link.Target, "is not copied, so the link %s will lead nowhere", link.Name)
-	}
+	steps = missingSteps(selection)
 	for _, part := range selection.Paths {
 		for _, domain := range slices.Sorted(maps.Keys(roots)) {
 			below, isNested := strings.CutPrefix(part.Name, roots[domain]+"/")

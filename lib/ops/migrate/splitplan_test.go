@@ -80,7 +80,7 @@ func TestSuspensionSteps(t *testing.T) {
 		s.SetSuspended(c.own)
 		s.SuspendedForSplit = c.forSplit
 		var got []string
-		for _, step := range suspensionSteps(s, "dora", c.unadaptable) {
+		for _, step := range suspensionSteps(s, "dora", c.unadaptable, &ownership.Selection{}) {
 			got = append(got, step.Action+" "+step.Kind)
 		}
 		if !slices.Equal(got, c.want) {

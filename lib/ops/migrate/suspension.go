@@ -1,27 +1,25 @@
 package migrate
 
 import (
-	"bufio"
-	"errors"
-	"io/fs"
+	"bytes"
 	"os"
 	"path"
 	"slices"
 	"strings"
 
-	"iwx/lib/archive"
-	"iwx/lib/ops/sites/appurl"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // This file works out whether a site will be online after a split.
 
 // suspensionSteps says whether a site comes back online in the account of user. unadaptable is the result of
 // findUnadaptable.
-func suspensionSteps(s *site.Site, user string, unadaptable []string) (steps plan.Steps) {
+func suspensionSteps(s *site.Site, user string, unadaptable []string, selection *ownership.Selection) (steps plan.Steps) {
+	missing := lists.Unique(lists.Map(slices.Concat(selection.Broken, selection.Missing), func(l ownership.Link) string { return l.Target }))
 	if s.AccountSuspended {
 		steps.Add("suspend", "user", user, "like account "+s.User+"; to lift that: iwx-account resume "+user)
 	}
@@ -31,7 +29,10 @@ func suspensionSteps(s *site.Site, user string, unadaptable []string) (steps pla
 			human.JoinAtMost(unadaptable, 10))
 	case s.OwnSettings().Suspended && !s.SuspendedForSplit:
 		steps.Add("suspend", "site", s.Domain, "is suspended already, and stays so")
-	case !s.AccountSuspended:
+	case s.AccountSuspended:
+	case len(missing) > 0:
+		steps.Add("resume", "site", s.Domain, "may not work without "+human.JoinAtMost(missing, 10))
+	default:
 		steps.Add("resume", "site", s.Domain, "is offline only while it is copied")
 	}
 	return steps
@@ -51,26 +52,12 @@ func (m *Split) findUnadaptable(newNames map[string]string) (names []string, err
 	tree := ownership.Live(m.server.Root, m.site)
 	a := &adapter{logins: l, original: m.site, paths: movesOf(tree, path.Join(m.server.Config.Homes(), m.User))}
 
-	buffer := bufio.NewReaderSize(nil, appurl.MaxFile)
-	err = archive.WalkIn(tree.Dir, ".", func(in *os.Root, dir string, e fs.DirEntry) error {
-		name := path.Join(dir, e.Name())
-		skipped := m.export.skips(name)
-		if skipped && e.IsDir() {
-			return fs.SkipDir
+	err = walk(m.ctx, tree.Dir, m.export.skips, nil, func(_ *os.Root, name string, text []byte, whole bool) error {
+		adapted, clean := a.adapt(name, text)
+		if !clean || !bytes.Equal(adapted, text) && !isEditable(text, whole) {
+			names = append(names, name)
 		}
-		if skipped || !e.Type().IsRegular() || ownership.IsRecord(name) {
-			return m.ctx.Err()
-		}
-		err := readText(buffer, in, e.Name(), func(text []byte, whole bool) error {
-			if _, clean := a.adaptIfEditable(name, text, whole); !clean {
-				names = append(names, name)
-			}
-			return m.ctx.Err()
-		})
-		if errors.Is(err, fs.ErrNotExist) { // The site is still running.
-			return nil
-		}
-		return err
+		return nil
 	})
 	if err != nil {
 		return nil, err

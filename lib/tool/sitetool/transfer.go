@@ -18,6 +18,7 @@ import (
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/lifecycle"
+	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
@@ -27,13 +28,34 @@ import (
 )
 
 type exportVerb struct {
-	User   string `placeholder:"NAME" complete:"user" help:"Export all sites of this user."`
-	To     string `placeholder:"FILE" complete:"file" help:"Archive to write, compressed if it ends in .gz or .zst, or - for standard output (default: NAME.tar.zst)."`
-	Domain string `arg:"" optional:"" complete:"site" help:"The site's domain name."`
+	User         string   `placeholder:"NAME" complete:"user" help:"Export all sites of this user."`
+	To           string   `placeholder:"FILE" complete:"file" help:"Archive to write, compressed if it ends in .gz or .zst, or - for standard output (default: NAME.tar.zst)."`
+	SiteOnly     bool     `help:"Include only what belongs to the site, as iwx-account split does."`
+	WithPath     []string `sep:"none" placeholder:"PATH" help:"With --site-only, also include this file or directory. May be repeated."`
+	WithDatabase []string `sep:"none" placeholder:"NAME" help:"With --site-only, also include this database. May be repeated."`
+	DryRun       bool     `help:"Show what would be included and left out, without writing an archive."`
+	Domain       string   `arg:"" optional:"" complete:"site" help:"The site's domain name."`
+}
+
+// choice returns what --site-only selects, or nil without that flag.
+func (v *exportVerb) choice() (*ownership.Choice, error) {
+	switch {
+	case v.SiteOnly && v.User != "":
+		return nil, fault.Hint(fault.New(fault.Usage, "--site-only cannot be combined with --user"), "iwx-site export example.org --site-only")
+	case v.SiteOnly:
+		return &ownership.Choice{Paths: v.WithPath, Databases: v.WithDatabase}, nil
+	case len(v.WithPath)+len(v.WithDatabase) > 0:
+		return nil, fault.Hint(fault.New(fault.Usage, "--with-path and --with-database need --site-only"), "add --site-only")
+	}
+	return nil, nil
 }
 
 // Run writes the archive of a site or a user. It replaces no file, and leaves none if it fails.
 func (v *exportVerb) Run(c *cli.Context, server *local.Server) error {
+	choice, err := v.choice()
+	if err != nil {
+		return err
+	}
 	s, err := v.find(c, server)
 	if err != nil {
 		return err
@@ -45,9 +67,19 @@ func (v *exportVerb) Run(c *cli.Context, server *local.Server) error {
 	if name == "-" && c.IsTerminal(c.Stdout) {
 		return fault.Hint(fault.New(fault.Usage, "refusing to write an archive to a terminal"), "redirect the output, or use --to FILE")
 	}
-	e, err := migrate.NewExport(c, server, s, v.User != "")
+	e, err := migrate.NewExport(c, server, s, v.User != "", choice)
 	if err != nil {
 		return err
+	}
+	for _, text := range e.Notes {
+		c.Notef("%s", text)
+	}
+	server.WarnAll(e.Warnings)
+	if e.HasExtras && choice == nil {
+		c.Hint("for another owner, export only what belongs to the site: add --site-only")
+	}
+	if v.DryRun {
+		return server.Printf("would export %s of user %s to %s\n", human.Count(len(e.Sites), "site", "sites"), s.User, name)
 	}
 	_, to, _ := c.Streams() // c.Stdout would escape the bytes that are not text
 	commit := func() error { return nil }
@@ -69,9 +101,6 @@ func (v *exportVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	for _, text := range skipped {
 		c.Warnf("not exported: %s", text)
-	}
-	for _, text := range e.Notes {
-		c.Notef("%s", text)
 	}
 	c.Notef("exported %s of user %s to %s; it contains passwords and private keys", human.Count(len(e.Sites), "site", "sites"), s.User, map[bool]string{true: "standard output", false: name}[name == "-"])
 	return nil

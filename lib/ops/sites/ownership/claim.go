@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"slices"
@@ -88,10 +89,10 @@ var innerDir = input.Pattern(`/(public|public_html|pub|web|webroot|www|html|htdo
 // application.
 func (v *view) claimApplication() {
 	s := v.Site
-	if root, _ := v.Resolve(s.RelativeRoot()); s.AppDirs != nil || root != "" && v.Of(s, root) == Foreign {
+	if root, _ := v.Resolve(s.RelativeRoot()); s.AppDirs != nil || root != "" && v.isOfOthers(s, root) {
 		return
 	}
-	if own := s.OwnRoot(); path.Base(own) == s.Domain {
+	if own := s.OwnRoot(); path.Base(own) == strings.TrimPrefix(s.Domain, formerMark) {
 		v.paths.add(own, s.Domain, conventional)
 	}
 	resolved, links := v.Resolve(s.RelativeRoot())
@@ -133,7 +134,11 @@ var (
 
 	// included matches a PHP statement or setting that loads a file: what precedes its path, and the path.
 	included = input.Pattern(`(?:require|include|auto_prepend_file)([^;'"/\n]{0,80}?)['" =]((?:\.\.)?/[^'"\s;]+)`)
-	levels   = input.Pattern(`, *(\d)`)
+	// beside is the same for a path that PHP builds from the directory of its own file.
+	beside = input.Pattern(`((?:dirname|__DIR__)[^;'"/\n]{0,80}?)['"](/[^'"\s;]+)`)
+	levels = input.Pattern(`, *(\d)`)
+
+	absolute = input.Pattern(`(?:^|[^\w./~-])((?:/[\w.@+~-]+)+)`)
 )
 
 // search reads the site's files, and claims the databases that they name and the files that they load or link to.
@@ -160,11 +165,12 @@ func (v *view) search(ctx context.Context, settled *Map) error {
 			v.follow(settled, static.Directory)
 		}
 	}
+	v.readMentions("a PHP setting", []byte(strings.Join(v.Site.PHPSettings, "\n")))
 	for i := 0; i < len(v.pending) && err == nil; i++ {
 		v.read(settled, v.pending[i], ReadText(root, v.pending[i], searchSize))
 		err = archive.Walk(root, v.pending[i], func(in *os.Root, dir string, e fs.DirEntry) error {
 			switch name := path.Join(dir, e.Name()); {
-			case settled.Of(v.Site, name) == Foreign, slices.Contains(v.pending, name), strings.Count(name, "/") > searchDepth,
+			case settled.isOfOthers(v.Site, name), slices.Contains(v.pending, name), strings.Count(name, "/") > searchDepth,
 				notSettings().MatchString(e.Name()) && e.Type() != fs.ModeSymlink:
 				return fs.SkipDir
 			case e.Type() == fs.ModeSymlink && v.leaving:
@@ -187,23 +193,81 @@ func (v *view) read(settled *Map, name string, text []byte) {
 			v.databases.add(of.Name, v.Site.Domain, used)
 		}
 	}
+	// WordPress falls back on the settings in the directory above only if it has none of its own.
+	if path.Base(name) == "wp-load.php" && v.Has(path.Join(path.Dir(name), "wp-config.php")) {
+		return
+	}
 	for line := range bytes.Lines(text) {
-		if !bytes.Contains(line, []byte("require")) && !bytes.Contains(line, []byte("include")) && !bytes.Contains(line, []byte("auto_prepend")) {
+		if !containsAny(line, "require", "include", "auto_prepend") || comment().Match(line) {
 			continue // the regular expression is much slower
 		}
 		for _, m := range included().FindAllStringSubmatch(string(line), -1) {
-			up := strings.Count(m[1], "dirname") - strings.Count(m[1], "__FILE__")
-			if n := levels().FindStringSubmatch(m[1]); n != nil {
-				more, _ := strconv.Atoi(n[1]) // it is a digit
-				up += more - 1
-			}
-			if strings.Contains(m[1], ".") || !path.IsAbs(m[2]) {
-				m[2] = path.Dir(name) + strings.Repeat("/..", max(up, 0)) + "/" + m[2]
-			}
-			if !comment().Match(line) {
-				v.follow(settled, m[2])
+			target, _ := v.Resolve(pathInPHP(name, m[1], m[2]))
+			v.mention(name, target)
+			if target != "" && !settled.isOfOthers(v.Site, target) {
+				v.follow(settled, target)
 			}
 		}
+	}
+	v.readMentions(name, text)
+}
+
+func containsAny(text []byte, words ...string) bool {
+	return slices.ContainsFunc(words, func(word string) bool { return bytes.Contains(text, []byte(word)) })
+}
+
+// pathInPHP returns the path that a string literal in a file stands for. code is what precedes it, such as
+// "dirname(__DIR__) . ".
+func pathInPHP(file, code, literal string) string {
+	if path.IsAbs(literal) && !strings.Contains(code, ".") {
+		return literal
+	}
+	up := strings.Count(code, "dirname") - strings.Count(code, "__FILE__")
+	if n := levels().FindStringSubmatch(code); n != nil {
+		more, _ := strconv.Atoi(n[1]) // it is a digit
+		up += more - 1
+	}
+	return path.Dir(file) + strings.Repeat("/..", max(up, 0)) + "/" + literal
+}
+
+// notesMentions reports whether the view is that of a site which a new owner gets.
+func (v *view) notesMentions() bool { return v.leaving && !isFormer(v.Site.Domain) }
+
+// readMentions notes the paths that a file names, such as a data directory. They make no claim: a backup plugin names
+// the directory with the dumps of all sites in the same way.
+func (v *view) readMentions(name string, text []byte) {
+	if !v.notesMentions() {
+		return
+	}
+	starts := append(slices.Collect(maps.Keys(v.Prefixes())), "__DIR__", "__FILE__")
+	if !containsAny(text, starts...) {
+		return
+	}
+	for line := range bytes.Lines(text) {
+		if !containsAny(line, starts...) || comment().Match(line) {
+			continue
+		}
+		var paths []string
+		for _, m := range absolute().FindAllStringSubmatch(string(line), -1) {
+			paths = append(paths, m[1])
+		}
+		for _, m := range beside().FindAllStringSubmatch(string(line), -1) {
+			paths = append(paths, pathInPHP(name, m[1], m[2]))
+		}
+		for _, named := range paths {
+			target, _ := v.Resolve(named)
+			v.mention(name, target)
+		}
+	}
+}
+
+// mention notes that a file names a path outside its site.
+func (v *view) mention(file, target string) {
+	if !v.notesMentions() || len(v.mentions) > searchReferences || v.mentions[target] != "" {
+		return
+	}
+	if IsContent(target) && !IsRecord(target) && v.Of(v.Site, target) != Own && v.Has(target) {
+		v.mentions[target] = file
 	}
 }
 
@@ -219,7 +283,7 @@ func (v *view) follow(settled *Map, name string) {
 	switch settled.Of(v.Site, target) {
 	case Own, Shared:
 		return
-	case Foreign: // the file stays the other site's, but a database that it names is used by both
+	case Foreign, Former: // A link or a program leads there. The file stays the other site's, but both use its database.
 		if v.IsDir(target) {
 			return
 		}

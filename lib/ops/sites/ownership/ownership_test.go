@@ -9,6 +9,8 @@ import (
 	"iwx/lib/site"
 )
 
+const wordPressFallback = `require_once dirname(ABSPATH) . '/wp-config.php';`
+
 func TestFind(t *testing.T) {
 	type files = map[string]string // a text that begins with "-> " makes a link
 	for _, c := range []struct {
@@ -45,6 +47,15 @@ func TestFind(t *testing.T) {
 			"home/.iwx-programs/a.example.log": "dbname=ann_ab", "home/.iwx-programs/b.example.log": "", "home/.iwx-programs/b.example.log.1": "",
 		}, nil, "home/.iwx-programs/a.example.log,home/a||home/.iwx-programs/b.example.log,home/.iwx-programs/b.example.log.1,home/b|" +
 			"database ann_a,database ann_ab"},
+		{"an include of another site's settings", "public_html", "public_html/b", files{
+			"public_html/db.php": `$db = 'ann_a';`, "public_html/b/i.php": `require dirname(__DIR__) . '/db.php'; $db = 'ann_ab';`,
+		}, nil, "database ann_a,public_html||database ann_ab,public_html/b|"},
+		{"a link to another site's settings", "home/a", "home/b", files{"home/a/.env": "DB_NAME=ann_a", "home/b/.env": "-> ../a/.env"},
+			nil, "home/a|database ann_a|home/b|database ann_ab"},
+		{"WordPress with its settings above the root", "home/a", "home/b", files{
+			"home/a/wp-load.php": wordPressFallback, "home/wp-config.php": `define('DB_NAME', 'ann_a');`,
+			"home/b/wp-load.php": wordPressFallback, "home/b/wp-config.php": `define('DB_NAME', 'ann_ab');`,
+		}, nil, "database ann_a,home/a,home/wp-config.php||database ann_ab,home/b|"},
 		{"corrected", "home/a/public", "home/b", files{"home/a/.env": "DB_NAME=ann_a", "home/b/.env": "DB_NAME=ann_ab", "home/data/x": ""},
 			func(s *site.Site) { s.AppDirs, s.AppDatabases = []string{"home/data"}, []string{"ann_ab"} },
 			"database ann_ab,home/a/public,home/data||home/b|database ann_a,home/a/.env"},

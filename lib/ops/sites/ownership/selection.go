@@ -23,7 +23,7 @@ type Part struct {
 	Taken    bool
 }
 
-// A Link is a symbolic link with the path that it leads to.
+// A Link is a symbolic link with the path that it leads to, or a file with a path that it names.
 type Link struct{ Name, Target string }
 
 // A Selection divides a user's files and databases into those that the copy of a site gets, and the rest.
@@ -31,21 +31,25 @@ type Selection struct {
 	Paths     []Part // sorted; each stands for everything below it that has no entry of its own
 	Databases []Part
 	Broken    []Link // the links that the copy gets without their targets
+	Missing   []Link // the same for files that name a path; only known for a site that is leaving its account
 
 	taken   map[string]bool // by path; the closest entry at or above a path decides
 	parents map[string]bool // the directories above the taken paths
 }
 
 // Select decides what a copy of the site gets. What it shares with other sites is only taken if its settings name that.
-// What only other sites use is only taken if the choice names exactly that.
+// What only other sites use, or former ones have left, is only taken if the choice names exactly that.
 func (m *Map) Select(s *site.Site, choice Choice) *Selection {
 	selection := &Selection{
 		taken:   map[string]bool{".": choice.Unassigned},
 		parents: map[string]bool{site.HomeName: true},
 	}
 	for _, name := range slices.Concat(slices.Collect(maps.Keys(m.paths)), m.unassigned) {
-		isBelowChoice := slices.ContainsFunc(choice.Paths, func(dir string) bool { return Within(name, dir) })
-		selection.taken[name] = m.paths[name].goesWith(s, choice.Unassigned || isBelowChoice)
+		isLeft := m.Of(s, name) == Former
+		isBelowChoice := slices.ContainsFunc(choice.Paths, func(dir string) bool {
+			return Within(name, dir) && (!isLeft || m.Of(s, dir) == Former)
+		})
+		selection.taken[name] = m.paths[name].goesWith(s, choice.Unassigned && !isLeft || isBelowChoice)
 	}
 	for _, name := range choice.Paths {
 		selection.taken[name] = true
@@ -59,7 +63,18 @@ func (m *Map) Select(s *site.Site, choice Choice) *Selection {
 			selection.parents[dir] = true
 		}
 	}
+	m.listMissing(selection)
 	return selection
+}
+
+// listMissing finds the outermost paths that the selected files name, and that the copy does not get.
+func (m *Map) listMissing(selection *Selection) {
+	for _, target := range slices.Sorted(maps.Keys(m.mentions)) {
+		isListed := slices.ContainsFunc(selection.Missing, func(l Link) bool { return Within(target, l.Target) })
+		if selection.Skips(target) && !isListed {
+			selection.Missing = append(selection.Missing, Link{m.mentions[target], target})
+		}
+	}
 }
 
 // goesWith reports whether the copy of a site gets what is claimed. With generous, it gets all that it may need.
@@ -69,7 +84,7 @@ func (c claim) goesWith(s *site.Site, generous bool) bool {
 		return true
 	case Shared:
 		return generous || c.strength == configured
-	case Unassigned:
+	case Unassigned, Former:
 		return generous
 	}
 	return false
@@ -80,7 +95,7 @@ func (m *Map) selectDatabases(s *site.Site, choice Choice, selection *Selection)
 	for _, of := range m.all {
 		claimed := m.databases[of.Name]
 		isNamed := of.Name == s.Database || slices.Contains(choice.Databases, of.Name)
-		taken := isNamed || claimed.goesWith(s, choice.Unassigned)
+		taken := isNamed || claimed.goesWith(s, choice.Unassigned && !claimed.isFormer())
 		selection.Databases = append(selection.Databases, Part{of.Name, claimed.relation(s), taken})
 		for _, name := range database.LoginFiles(of) {
 			if slices.Contains(m.logins, name) {
@@ -130,6 +145,9 @@ func (s *Selection) Takes(name string) bool {
 		name = path.Dir(name)
 	}
 }
+
+// Borders returns the paths for which Takes may differ from the directory above.
+func (s *Selection) Borders() []string { return slices.Sorted(maps.Keys(s.taken)) }
 
 // Skips reports whether the copy needs neither a path nor anything below it.
 func (s *Selection) Skips(name string) bool { return !s.Takes(name) && !s.parents[name] }

@@ -18,7 +18,8 @@ func TestSelectForNewOwner(t *testing.T) {
 		edit                  func(first, second *site.Site)
 		choice                Choice
 		want                  string // the files and databases that the new owner gets
-		broken                []Link
+		broken, missing       []Link
+		former                string // the document root of a site that has left, with the database ann_b
 	}{
 		{
 			name: "the rest of the home stays", root: "sites/a", otherRoot: "public_html",
@@ -100,6 +101,44 @@ func TestSelectForNewOwner(t *testing.T) {
 			want:   "home/notes",
 		},
 		{
+			name: "a data directory is named, but not taken", root: "sites/a", otherRoot: "public_html",
+			files: files{
+				"sites/a/config.php": "$root = '/home/ann/data'; $log = '/home/ann/php.log';\n// '/home/ann/notes'",
+				"sites/a/more.php":   "$a = dirname(__DIR__, 2) . '/home/up'; $b = __DIR__ . '/config.php'; $c = '/home/ann/data/x';",
+				"home/data/x":        "", "home/up/x": "", "home/php.log": "", "home/notes": "",
+			},
+			want:    "sites/a/config.php sites/a/more.php",
+			missing: []Link{{"sites/a/config.php", "home/data"}, {"sites/a/more.php", "home/up"}},
+		},
+		{
+			name: "so is another site's file that it includes", root: "public_html/a", otherRoot: "public_html",
+			files:   files{"public_html/a/i.php": "require '../db.php';", "public_html/db.php": "$db = 'ann_b';"},
+			want:    "public_html/a/i.php",
+			missing: []Link{{"public_html/a/i.php", "public_html/db.php"}},
+		},
+		{
+			name: "a former site inside", root: "public_html", otherRoot: "sites/b", former: "public_html/old/public",
+			files:  files{"public_html/x": "", "public_html/old/.env": "DB_NAME=ann_a", "public_html/old/public/x": ""},
+			choice: Choice{Paths: []string{"public_html"}, Unassigned: true},
+			want:   "public_html/x",
+		},
+		{
+			name: "a former site around it", root: "public_html/a", otherRoot: "sites/b", former: "public_html",
+			files: files{"public_html/wp-config.php": "define('DB_NAME', 'ann_b');", "public_html/a/x": ""},
+			want:  "public_html/a/x",
+		},
+		{
+			name: "a former site that is named", root: "public_html", otherRoot: "sites/b", former: "public_html/old/public",
+			files:  files{"public_html/old/.env": "", "public_html/old/public/x": ""},
+			choice: Choice{Paths: []string{"public_html/old"}, Databases: []string{"ann_b"}},
+			want:   "public_html/old/.env public_html/old/public/x ann_b",
+		},
+		{
+			name: "the root of a former site passes on, but not its database", root: "sites/a", otherRoot: "sites/b", former: "sites/a",
+			files: files{"sites/a/.env": "DB_NAME=ann_b"},
+			want:  "sites/a/.env",
+		},
+		{
 			name: "everything but the other sites", root: "sites/a", otherRoot: "public_html",
 			files:  files{"public_html/.env": "DB_NAME=ann_b", "home/.ssh/key": ""},
 			choice: Choice{Unassigned: true},
@@ -110,6 +149,7 @@ func TestSelectForNewOwner(t *testing.T) {
 			first := site.Site{Domain: "a.example"}
 			first.Databases = []site.Database{{Name: "ann_a"}, {Name: "ann_b"}}
 			first.SetDir(t.TempDir())
+			first.OldHome = "/home/ann"
 			second := first
 			second.Domain = "b.example"
 			first.Docroot, second.Docroot = c.root, c.otherRoot
@@ -117,7 +157,13 @@ func TestSelectForNewOwner(t *testing.T) {
 				c.edit(&first, &second)
 			}
 			writeFiles(t, first.Dir, c.files)
-			owners, err := FindForNewOwner(t.Context(), "", []*site.Site{&first, &second})
+			var former []*site.Site
+			if c.former != "" {
+				left := second
+				left.Docroot, left.Database = c.former, "ann_b"
+				former = append(former, &left)
+			}
+			owners, err := FindForNewOwner(t.Context(), "", []*site.Site{&first, &second}, former...)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -134,6 +180,9 @@ func TestSelectForNewOwner(t *testing.T) {
 			}
 			if !slices.Equal(selection.Broken, c.broken) {
 				t.Errorf("the broken links are %v, want %v", selection.Broken, c.broken)
+			}
+			if !slices.Equal(selection.Missing, c.missing) {
+				t.Errorf("the missing paths are %v, want %v", selection.Missing, c.missing)
 			}
 			for name, text := range c.files {
 				if text != database.LoginMark && !strings.HasPrefix(text, "-> ") {
