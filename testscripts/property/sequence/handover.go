@@ -26,6 +26,9 @@ func (w world) isDataOf(s, f fact) bool {
 	if f.kind == "databases" {
 		return f.field == "rows" && f.name == w.get(s, "database")
 	}
+	if w.isInNestedSite(s, f.name) {
+		return false
+	}
 	dirs := []string{w.root(s)}
 	for _, dir := range w.list(s, "app_dirs") {
 		dirs = append(dirs, home(s.user)+"/"+dir)
@@ -91,7 +94,8 @@ func (r *run) split() {
 	before := r.now
 	r.forget(s)
 	moved := fact{r.newUser(), "sites", s.name, ""}
-	r.allow(moved.user, func(seen sighting) bool { return before.isNamedBySplit(s, seen) })
+	r.allow(moved.user, func(seen sighting) bool { return before.isNamedBySplit(s, seen) && !r.isLeftover(s, seen.where) })
+	r.leftovers = append(r.leftovers, leftover{uidOf(s.user), before.root(s)})
 	flags := ""
 	if r.roll("with a file", 3) == 0 {
 		dump := fact{s.user, ownFile, home(s.user) + "/home/dump.sql", ""}

@@ -24,6 +24,7 @@ func operations() []operation {
 	return []operation{
 		{"add", 5, (*run).addAccount},
 		{"add-site", 4, (*run).addSite},
+		{"add-wordpress", 3, (*run).addWordPress},
 		{"database", 4, (*run).changeDatabases},
 		{"domain", 6, (*run).addHolding},
 		{"reorder", 1, (*run).reorder},
@@ -293,7 +294,7 @@ func (r *run) rollBack() {
 		r.takeSnapshot()
 	}
 	r.write(s.user)
-	before, covered := r.now, []fact{s}
+	before, covered, departed := r.now, []fact{s}, r.departedData(s.user)
 	if r.roll("account", 2) == 0 {
 		r.do("iwx-backup restore %s --replace", s.name)
 	} else {
@@ -315,6 +316,9 @@ func (r *run) rollBack() {
 		r.expect(now, "own_crontab", want.get(then, "own_crontab"))
 		r.expect(now, "data", want.get(then, "data"))
 		r.expect(d, "data", want.get(d, "data"))
+	}
+	if after := r.departedData(s.user); !maps.Equal(after, departed) {
+		failf("the files of sites that have left have changed from %q to %q", departed, after)
 	}
 	r.checkBack(before, "data", "databases", "database_users", "crontab", "own_crontab", "programs")
 }

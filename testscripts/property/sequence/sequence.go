@@ -151,6 +151,7 @@ type run struct {
 	sightings []sighting         // at the time of the last check
 	splits    map[fact]origin    // by the site in its new account
 	uids      map[uint32]bool    // all that its customers have had
+	leftovers []leftover
 	queued    []queuedMessage
 	grants    []grant
 

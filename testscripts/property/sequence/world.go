@@ -213,11 +213,17 @@ func (r *run) expect(part fact, field, want string) {
 }
 
 // page writes to the site's own database with the login in its configuration, and to further ones with those in the
-// home. It reads these files as text, so that PHP's cache cannot hide a change.
+// home. It reads these files as text, so that PHP's cache cannot hide a change. If the site has WordPress, that has to
+// reach the same database.
 const page = `<?php
 function login($file) {
 	preg_match_all("/'DB_(\w+)', '(.*)'/", file_get_contents($file), $m);
 	return array_combine($m[1], $m[2]);
+}
+if (file_exists(__DIR__ . '/wp-load.php')) {
+	define('SHORTINIT', true);
+	require __DIR__ . '/wp-load.php';
+	$wpdb->get_var('SELECT DATABASE()') === login(__DIR__ . '/config.php')['NAME'] or exit('WordPress has another database');
 }
 $known = array_column(array_map('login', glob($_GET['home'] . '/database*.php')), null, 'NAME');
 try {
