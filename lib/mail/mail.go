@@ -148,6 +148,20 @@ func (d *Directory) Find(name string) *Address {
 	return &d.Addresses[i]
 }
 
+// Successor returns the present name of an account that has sent mail under this one. Renaming an account leaves an
+// alias for it alone, and so does replacing it with an alias for another. Any other name is returned as it is.
+func (d *Directory) Successor(name string) string {
+	alias := d.Find(name)
+	if alias == nil || len(alias.To) != 1 {
+		return name
+	}
+	account := d.Find(alias.To[0])
+	if account == nil || account.IsAlias() {
+		return name
+	}
+	return account.Name
+}
+
 // Site has what the mail servers need of a site.
 type Site struct {
 	Domain string `json:"domain"`

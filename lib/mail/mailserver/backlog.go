@@ -13,7 +13,6 @@ import (
 
 	"iwx/lib/mail"
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 )
 
@@ -22,6 +21,10 @@ type Backlog struct {
 	Held    map[string]Pile // by account, Spam, or "" for the rest
 	Late    Pile            // deferred for more than an hour
 	Refused Pile            // the latest failures at the smart host, if they are its fault
+
+	// RefusedSenders is set if the smart host refuses only their mail; see sendersOf. Refused is about the first.
+	RefusedSenders []string
+	Senders        map[string]string // the last result of sendersOf
 
 	Rejected map[string]Pile // the latest bounces at each provider that rejects most mail
 
@@ -40,9 +43,6 @@ type Pile struct {
 	// Varied is set unless all recipients are in one domain whose mail server has never answered.
 	Varied bool
 }
-
-// unanswered matches the reasons for which mail to a mistyped domain waits.
-var unanswered = input.Pattern(`Host or domain name not found|connect to \S+:25: `)
 
 // LateMail summarizes the manager's late mail. A few messages to one domain that never answers count as a typing error.
 func (b Backlog) LateMail() mail.Late {
@@ -65,7 +65,7 @@ func (p Pile) with(w *Waiting) Pile {
 	}
 	p.Mixed = p.Mixed || p.Size > 0 && !strings.EqualFold(p.To, w.To)
 	otherDomain := p.Size > 0 && !strings.EqualFold(mail.Domain(p.To), mail.Domain(w.To))
-	p.Varied = p.Varied || otherDomain || !unanswered().MatchString(w.Reason)
+	p.Varied = p.Varied || otherDomain || !w.unanswered
 	p.Reason, p.To, p.Size = w.Reason, w.To, p.Size+1
 	return p
 }
@@ -85,19 +85,19 @@ func ReadBacklog(ctx context.Context, root, cache string, now time.Time) (b Back
 	}
 	list, err := Queue(ctx, root)
 	if err != nil && len(ids) == 0 { // A broken Postfix is a condition of the server's profile.
-		return Backlog{Late: b.Late, Refused: b.Refused, Rejected: b.Rejected}, nil
+		return Backlog{Late: b.Late, Refused: b.Refused, RefusedSenders: b.RefusedSenders, Rejected: b.Rejected}, nil
 	} else if err != nil {
 		return b, err
 	}
 	p := PlacesAt(root)
 	outcomes, relayed := p.outcomes(ctx, list, now)
-	b.Late, b.Refused, b.Rejected = late(list, b.Late, now), Pile{}, nil
+	b.Late = late(p.addDelays(ctx, list, relayed, now), b.Late, now)
+	known := b.Senders
+	b.Senders = nil
 	if relayed {
-		b.Refused = refusals(outcomes)
+		b.Senders = p.sendersOf(ctx, outcomes, known, now)
 	}
-	if b.Refused.Size == 0 { // A failing smart host explains the rest.
-		b.Rejected = rejections(outcomes)
-	}
+	b.judge(outcomes, relayed)
 	if held != b.HeldVersion {
 		b.Held, err = p.heldPiles(ctx, list)
 	}
@@ -123,10 +123,53 @@ func (p Places) heldPiles(ctx context.Context, list []Waiting) (map[string]Pile,
 	return piles, err
 }
 
+// lateAfter is how long mail can be deferred before it is reported.
+const lateAfter = time.Hour
+
+// addDelays returns the messages of a queue that may be late, with what their files say about the delay. The time of a
+// released message counts from its release. relayed says that mail does not go straight to the recipients' servers.
+func (p Places) addDelays(ctx context.Context, queue []Waiting, relayed bool, now time.Time) []Waiting {
+	queue = lists.Filter(queue, func(w Waiting) bool { return !w.Held && now.Sub(w.Since) > lateAfter })
+	if len(queue) == 0 {
+		return nil
+	}
+	// After an error, late mail is still reported.
+	created := map[string]time.Time{}
+	ids := slices.Compact(lists.Map(queue, func(w Waiting) string { return w.ID }))
+	_ = p.readQueueFiles(ctx, ids, func(id string, file *queueFile) error {
+		created[id] = file.created
+		return nil
+	})
+	spool, _ := p.postconf(ctx, "-h", "queue_directory")
+	reasons, _ := listSpool(spool, "defer")
+	own := map[string]bool{forwardDomain: true}
+	for _, line := range readLines(p.Table("domains")) {
+		domain, _, _ := strings.Cut(line, " ")
+		own[domain] = true
+	}
+	codes := map[string]map[string]string{}
+	for i := range queue {
+		w := &queue[i]
+		w.Since = cmp.Or(created[w.ID], w.Since)
+		if relayed || own[strings.ToLower(mail.Domain(w.To))] {
+			continue
+		}
+		if codes[w.ID] == nil {
+			codes[w.ID] = deferralCodes(reasons[w.ID])
+		}
+		// These say that there is no answer from the host, none from DNS, and no such host.
+		w.unanswered = slices.Contains([]string{"4.4.1", "4.4.3", "4.4.4"}, codes[w.ID][w.To])
+	}
+	return queue
+}
+
 // late returns the messages of a queue that have waited too long. A message has no reason while it is being retried.
 func late(queue []Waiting, before Pile, now time.Time) (pile Pile) {
 	for _, w := range queue {
-		if w.Reason = cmp.Or(w.Reason, pile.Reason, before.Reason); !w.Held && w.Reason != "" && now.Sub(w.Since) > time.Hour {
+		if w.Reason == "" {
+			w.unanswered = !before.Varied
+		}
+		if w.Reason = cmp.Or(w.Reason, pile.Reason, before.Reason); !w.Held && w.Reason != "" && now.Sub(w.Since) > lateAfter {
 			w.To, _ = forwardedAlias(w.To)
 			pile = pile.with(&w)
 		}
@@ -145,6 +188,7 @@ func ReadLate(ctx context.Context, root string, before mail.Late, now time.Time)
 	if queueDir(root) != "" {
 		queue, _ = Queue(ctx, root) // A broken Postfix is a condition of the server's profile.
 	}
+	queue = PlacesAt(root).addDelays(ctx, queue, true, now)
 	return late(queue, Pile{Reason: before.Reason}, now).AsLate()
 }
 

@@ -52,18 +52,24 @@ func TestRefusals(t *testing.T) {
 // TestRejections: each letter is a message to another domain at the same provider, as Postfix logs it.
 func TestRejections(t *testing.T) {
 	results := map[rune]string{
-		'+': "sent (250 2.0.0 Ok)",
-		'-': "bounced (host mx said: 550 5.7.1 on our block list (in reply to MAIL FROM command))",
-		'?': "bounced (host mx said: 550-5.1.1 no such user (in reply to RCPT TO command))",
-		'~': "deferred (host mx said: 450 4.7.1 greylisted (in reply to RCPT TO command))",
+		'+': "2.0.0, status=sent (250 2.0.0 Ok)",
+		'-': "5.0.0, status=bounced (host mx said: 550 on our block list (in reply to MAIL FROM command))",
+		'7': "5.7.1, status=bounced (host mx said: 550 5.7.1 on our block list, not 550 5.1.1 (in reply to RCPT TO command))",
+		'd': "5.6.0, status=bounced (host mx said: 554 5.6.0 on our block list (in reply to end of DATA command))",
+		's': "5.1.8, status=bounced (host mx said: 553 5.1.8 sender on our block list (in reply to RCPT TO command))",
+		'?': "5.1.1, status=bounced (host mx said: 550-5.1.1 no such user (in reply to RCPT TO command))",
+		'0': "5.0.0, status=bounced (host mx said: 550 block list or no such user (in reply to RCPT TO command))",
+		'f': "5.2.2, status=bounced (host mx said: 552 5.2.2 full, no block list (in reply to end of DATA command))",
+		'~': "4.7.1, status=deferred (host mx said: 450 4.7.1 greylisted (in reply to RCPT TO command))",
 	}
 	for history, want := range map[string]bool{
-		"------------": true, "+-+-+----": true, "-----???": true,
+		"------------": true, "+-+-+----": true, "-----???": true, "77777": true, "ddddd": true, "sssss": true,
+		"000000": false, "ffffff": false,
 		"---": false, "????????": false, "~~~~~~~~": false, "+-+-+-+-+-": false, "-------+++": false,
 	} {
 		var list []handoff
 		for i, letter := range history {
-			const format = "Jan  3 10:00:00 mgr postfix/smtp[1]: A%d: to=<x@c%[1]d.example>, relay=c%[1]d.big.example[192.0.2.1]:25, status=%s"
+			const format = "Jan  3 10:00:00 mgr postfix/smtp[1]: A%d: to=<x@c%[1]d.example>, relay=c%[1]d.big.example[192.0.2.1]:25, dsn=%s"
 			if o, found := readHandoff(fmt.Sprintf(format, i, results[letter]), "postfix/smtp", false, time.Now()); found {
 				list = append(list, o)
 			}
@@ -78,18 +84,45 @@ func TestRejections(t *testing.T) {
 // TestRejectionsAtSmartHost: one provider's rejections count although the smart host delivers most other mail.
 func TestRejectionsAtSmartHost(t *testing.T) {
 	const program = "postfix/smart-host/smtp"
-	const format = "Jan  3 10:00:00 mgr " + program + "[1]: A%d: to=<x@%s>, relay=smtp.relay.example[192.0.2.1]:587, status=%s"
+	const format = "Jan  3 10:00:00 mgr " + program + "[1]: A%d: to=<x@%s>, relay=smtp.relay.example[192.0.2.1]:587, dsn=%s"
 	var list []handoff
 	for i := range 18 {
-		line := fmt.Sprintf(format, i, "other.example", "sent (250 2.0.0 Ok)")
+		line := fmt.Sprintf(format, i, "other.example", "2.0.0, status=sent (250 2.0.0 Ok)")
 		if i%3 == 0 {
-			line = fmt.Sprintf(format, i, "big.example", "bounced (host said: 550 5.7.1 blocked (in reply to RCPT TO command))")
+			line = fmt.Sprintf(format, i, "big.example", "5.7.1, status=bounced (host said: 550 5.7.1 blocked (in reply to RCPT TO command))")
 		}
 		o, _ := readHandoff(line, program, true, time.Now())
 		list = append(list, o)
 	}
 	if got := rejections(list); len(got) != 1 || got["big.example"].Size != 6 || refusals(list).Size != 0 {
 		t.Errorf("got %+v, and %+v for the smart host", got, refusals(list))
+	}
+}
+
+// TestRefusedSenders: a capital letter is a message of that sender that the smart host refuses, and a small one is accepted.
+func TestRefusedSenders(t *testing.T) {
+	for history, want := range map[string]string{
+		"AA": "", "bAbAb": "", "AAAaaa": "", "aAaaAaaA": "",
+		"bAbbAbbAb": "a", "bAAAAAAAA": "a", "cAAABBBc": "a b", "AAABBB": "all", "ABCD": "all",
+	} {
+		b := Backlog{Senders: map[string]string{}}
+		var list []handoff
+		for i, letter := range strings.Split(history, "") {
+			d := Delivery{ID: fmt.Sprint(i), To: fmt.Sprint(i, "@big.example"), State: "bounced", Reason: afterRecipient}
+			b.Senders[d.ID] = strings.ToLower(letter)
+			if b.Senders[d.ID] == letter {
+				d.State = "sent"
+			}
+			list = append(list, handoff{Delivery: d, provider: "big.example"})
+		}
+		b.judge(list, true)
+		got := strings.Join(b.RefusedSenders, " ")
+		if got == "" && b.Refused.Size > 0 {
+			got = "all"
+		}
+		if got != want || len(b.Rejected) > 0 {
+			t.Errorf("%s: got %q and %v, want %q", history, got, b.Rejected, want)
+		}
 	}
 }
 
@@ -102,7 +135,7 @@ func TestMistypedDomain(t *testing.T) {
 	}{{"aaa", silent, false}, {"aab", silent, true}, {"aaaaaaaaaa", silent, true}, {"aaa", "host mx said: 421 4.7.0 try later", true}} {
 		var queue []Waiting
 		for i, domain := range tt.domains {
-			queue = append(queue, Waiting{ID: fmt.Sprint(i), To: fmt.Sprintf("u%d@%c.example", i, domain), Reason: tt.reason})
+			queue = append(queue, Waiting{ID: fmt.Sprint(i), To: fmt.Sprintf("u%d@%c.example", i, domain), Reason: tt.reason, unanswered: tt.reason == silent})
 		}
 		if got := (Backlog{Late: late(queue, Pile{}, time.Now())}).LateMail(); got.Widespread != tt.want {
 			t.Errorf("%+v: got %+v", tt, got)

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -154,19 +156,12 @@ func (p Places) hold(ctx context.Context) (count int, err error) {
 // waiting returns the numbers of the messages that Postfix is to deliver, a line each. They are the names of their files.
 func (p Places) waiting(ctx context.Context) (list string, err error) {
 	queue, err := p.postconf(ctx, "-h", "queue_directory")
-	for _, name := range []string{"incoming", "active", "deferred"} {
-		if err != nil {
-			return "", err
-		}
-		err = filepath.WalkDir(filepath.Join(queue, name), func(path string, entry fs.DirEntry, err error) error {
-			if errors.Is(err, fs.ErrNotExist) { // it was delivered
-				return nil
-			}
-			if err == nil && entry.Type().IsRegular() {
-				list += entry.Name() + "\n"
-			}
-			return err
-		})
+	if err != nil {
+		return "", err
+	}
+	paths, err := listSpool(queue, "incoming", "active", "deferred")
+	for _, id := range slices.Sorted(maps.Keys(paths)) {
+		list += id + "\n"
 	}
 	return list, err
 }

@@ -31,7 +31,7 @@ const (
 func Read(ctx context.Context, root string, node bool, r weblog.Request, now time.Time) (*weblog.Page, error) {
 	switch r.Mail {
 	case CountQueued, ReleaseQueued, DiscardQueued, HoldQueued: // the answer is one Count
-		count, err := Act(ctx, root, r.Mail, r.Address)
+		count, err := Act(ctx, root, r.Mail, r.Address, now)
 		if err != nil {
 			return nil, err
 		}
@@ -119,12 +119,15 @@ type Delivery struct {
 
 	Folder    string `json:"folder,omitempty"`    // in which it was stored; several are separated by ", "
 	Account   string `json:"account,omitempty"`   // whose mailbox it is for
-	Owner     string `json:"owner,omitempty"`     // the account or UID that sent or redirected it
+	Owner     string `json:"owner,omitempty"`     // see Origin
 	Recipient string `json:"recipient,omitempty"` // as the sender wrote it; "" if it was refused before it had any
 	Final     string `json:"final,omitempty"`     // the address that the aliases have led to so far
 	Via       string `json:"via,omitempty"`       // the address that forwards it to the outside
 
-	order int // of its first line in the log
+	Submitted time.Time `json:"submitted,omitzero"` // Servers of an earlier version leave it out.
+
+	order     int  // of its first line in the log
+	forwarded bool // by an alias, an account or its filter
 }
 
 // Passed is the state of a message that a node has passed on. Its ID is the one in the manager's queue.
@@ -199,4 +202,12 @@ func readLog(ctx context.Context, file, program string, since time.Time, use fun
 		err = fmt.Errorf("journalctl: %w", failed)
 	}
 	return err
+}
+
+// readRecentLog is readLog for the lines of all programs, but reads only the end of a file.
+func readRecentLog(ctx context.Context, file string, since time.Time, use func(line string)) error {
+	if file != "" {
+		return readLog(ctx, file, "postfix", since, use)
+	}
+	return readLog(ctx, "", "", since, use)
 }

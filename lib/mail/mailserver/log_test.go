@@ -10,25 +10,6 @@ import (
 	"iwx/lib/mail"
 )
 
-// TestOwner: only the line of the server that accepted a message names its owner.
-func TestOwner(t *testing.T) {
-	const (
-		node     = "Received: from node (unknown [192.0.2.11])\n\tby mgr (Postfix)\n"
-		stranger = "Received: from x (unknown [203.0.113.5])\n\tby web1 (Postfix)\n"
-		account  = "Received: from x (unknown [203.0.113.5])\n\t(Authenticated sender: Ann@example.org)\n\tby web1 (Postfix)\n"
-		again    = "Received: from forward.iwx.invalid (unknown [127.0.0.1])\n\tby mgr (Postfix)\n"
-		site     = "Received: by web1 (Postfix, from userid 20000)\n\tid 4B1\n"
-	)
-	for text, want := range map[string]string{
-		account: "ann@example.org", node + account + site: "ann@example.org", node + site + account: "20000", stranger + site: "", node + stranger + account: "",
-		again + node + account: "ann@example.org", again + stranger + account: "", node + again + account: "",
-	} {
-		if got := parseHead(text, "127.0.0.0/8 192.0.2.11/32").owner; got != want {
-			t.Errorf("got %q, want %q:\n%s", got, want, text)
-		}
-	}
-}
-
 // tell returns the deliveries in a journal. Its lines get the same time, and "postfix/" unless they are Dovecot's.
 func tell(q Query, log string) (rows []string) {
 	q.Now = time.Date(2026, 12, 21, 15, 0, 0, 0, time.UTC)
@@ -79,17 +60,28 @@ func TestLog(t *testing.T) {
 			lmtp[2]: D4: to=<ann@example.org>, relay=mail, status=sent (250 2.0.0 <ann@example.org> s3 Saved)`,
 		want: []string{"|ann@example.org|sent|stored in INBOX|", "|ann@example.org|discarded|dropped as a duplicate|", "|ann@example.org|sent|250 2.0.0 <ann@example.org> s3 Saved|"},
 	}, {
-		name: "rspamd names the account of a redirect, and otherwise Dovecot's log does",
+		name: "the filter's verdict names the owner, and a Message-ID does not",
 		log: `dovecot[1]: lmtp(ann@example.org)<7><s1>: sieve: msgid=<1@x>: redirect action: forwarded to <b@x.example>
 			smtpd[2]: A1: client=localhost[127.0.0.1]
 			cleanup[3]: A1: message-id=<1@x>
 			smtp[4]: A1: to=<b@x.example>, relay=x, status=sent (Ok)
 			smtpd[2]: B2: client=localhost[127.0.0.1]
-			cleanup[3]: B2: message-id=<1@x>
 			cleanup[3]: B2: milter-header-info: header X-Iwx-By: kim@exam from localhost[127.0.0.1]; from=<> to=<b@x.example> proto=ESMTP helo=<mail>: kim@example.org
-			smtp[4]: B2: to=<b@x.example>, relay=x, status=sent (Ok)`,
-		want: []string{"|b@x.example|sent|Ok; redirected by ann@example.org|ann@example.org",
-			"|b@x.example|sent|Ok; redirected by kim@example.org|kim@example.org"},
+			smtp[4]: B2: to=<b@x.example>, relay=x, status=sent (Ok)
+			smtpd[2]: C3: client=localhost[127.0.0.1]
+			cleanup[3]: C3: milter-header-info: header X-Iwx-By: sent:20000 from localhost[127.0.0.1]; from=<"a>: ann@example.org"@x> to=<b@x.example> proto=ESMTP helo=<mail>: sent:20000
+			smtp[4]: C3: to=<b@x.example>, relay=x, status=sent (Ok)`,
+		want: []string{"|b@x.example|sent|Ok|", "|b@x.example|sent|Ok; redirected by kim@example.org|kim@example.org", "|b@x.example|sent|Ok|20000"},
+	}, {
+		name: "an address cannot name an owner",
+		log: `pickup[1]: A1: uid=20000 from=<shop>
+			smtp[2]: A1: to=<b@x.example>, relay=none, status=deferred (timed out)
+			pickup[1]: B2: uid=20001 from=<"a> orig_id=A1 "@x>
+			smtp[2]: B2: to=<c@x.example>, relay=mx, status=sent (Ok)
+			smtpd[1]: NOQUEUE: reject: RCPT from x[192.0.2.9]: 454 4.7.1 denied; from=<"a sasl_username=ann@example.org "@x> to=<d@x.example> proto=ESMTP helo=<x>
+			smtpd[1]: NOQUEUE: reject: RCPT from x[192.0.2.9]: 454 4.7.1 denied; from=<a@x> to=<e@x.example> proto=ESMTP helo=<x> sasl_method=PLAIN sasl_username=Ann@example.org`,
+		want: []string{"|b@x.example|deferred|timed out|20000", "|c@x.example|sent|Ok|20001",
+			`"a sasl_username=ann@example.org "@x|d@x.example|refused|454 4.7.1 denied|`, "a@x|e@x.example|refused|454 4.7.1 denied|ann@example.org"},
 	}, {
 		name: "a filter fails",
 		log: `dovecot[1]: lmtp(ann@example.org)<7><s1>: sieve: msgid=<1@x>: stored mail into mailbox 'INBOX'

@@ -57,7 +57,6 @@ func (h *history) readDovecot(text string) {
 		o.folders = append(o.folders, strings.Clone(folder))
 	case target != "":
 		o.redirects = append(o.redirects, target)
-		h.redirects[messageID+" "+strings.ToLower(target)] = account
 	case line[7] == "rejected message":
 		o.rejected = true
 	default: // The rule for duplicates logs the same line as an account's own filter.

@@ -22,14 +22,13 @@ type history struct {
 	refusals  map[string]int      // places in the list, by sender and recipient
 	envelopes map[string]Delivery // the last one that each smtpd has accepted, by PID
 
-	outcomes  map[string]outcome // by LMTP session
-	redirects map[string]string  // the accounts that have sent them, by Message-ID and target
-	arrived   map[string]bool    // by account and Message-ID
+	outcomes map[string]outcome // by LMTP session
+	arrived  map[string]bool    // by account and Message-ID
 }
 
 func newHistory(q Query) *history {
 	return &history{Query: q, messages: map[string]*message{}, refusals: map[string]int{}, envelopes: map[string]Delivery{},
-		outcomes: map[string]outcome{}, redirects: map[string]string{}, arrived: map[string]bool{}}
+		outcomes: map[string]outcome{}, arrived: map[string]bool{}}
 }
 
 func (h *history) message(id string) *message {
@@ -47,10 +46,10 @@ func (h *history) advance(at time.Time) {
 }
 
 // arrive begins a message. former is its earlier ID if it was requeued.
-func (h *history) arrive(id, client, owner, former string) {
-	m := &message{id: id, client: client, owner: owner}
+func (h *history) arrive(id, client, submitter, former string) {
+	m := &message{id: id, client: client, arrival: arrival{at: h.at, submitter: submitter}}
 	if passed, found := h.Passed[id]; found && h.at.Sub(passed.At).Abs() < time.Hour { // Postfix reuses IDs.
-		m.owner = passed.Owner
+		m.onNode = &arrival{at: passed.Origin().Submitted, submitter: passed.Owner}
 	}
 	if former != "" {
 		m.source = &attempt{message: h.message(former)}
@@ -112,7 +111,7 @@ func (h *history) addHeld(queue []Waiting) {
 func (h *history) settle(m *message) {
 	passed := ""
 	for _, a := range m.attempts {
-		if a.state == "" || a.state == Passed && (m.owner == "" || a.reason == passed) {
+		if a.state == "" || a.state == Passed && (m.origin().Owner == "" || a.reason == passed) {
 			continue
 		}
 		d := h.delivery(a)
@@ -120,7 +119,7 @@ func (h *history) settle(m *message) {
 			continue
 		}
 		if a.state == Passed { // The manager knows the rest, and pages are small.
-			passed, d = a.reason, Delivery{At: d.At, ID: a.reason, State: Passed, Owner: d.Owner, order: d.order}
+			passed, d = a.reason, Delivery{At: d.At, ID: a.reason, State: Passed, Owner: d.Owner, Submitted: d.Submitted, order: d.order}
 		}
 		h.list = append(h.list, d)
 	}

@@ -14,8 +14,10 @@ import (
 // The lines of Postfix's log that matter here.
 var (
 	logLine     = input.Pattern(`^(\w{3} [ \d]\d \d\d:\d\d:\d\d) \S+ (postfix\S*)\[(\d+)\]: (\w+): `)
-	logArrival  = input.Pattern(`^(?:client=(\S+?)(?:,|$)|uid=(\d+) from=<.*?>(?: orig_id=(\w+))?)`)
-	logLogin    = input.Pattern(`(?:, sasl_username=| sasl_username=|: not owned by user )([^\s,;]+)`)
+	logClient   = input.Pattern(`^client=([^\s,]+)(?:, sasl_method=[^\s,]+, sasl_username=([^\s,]+))?`)
+	logPickup   = input.Pattern(`^uid=(\d+) from=<.*>(?: orig_id=(\w+))?$`)
+	logLogin    = input.Pattern(`> sasl_method=[^\s<>]+ sasl_username=([^\s<>]+)$`)
+	logNotOwned = input.Pattern(`^553 5\.7\.1 <[^\s<>]*>: Sender address rejected: not owned by user (\S+)$`)
 	logFrom     = input.Pattern(`^from=<([^>]*)>, size=`)
 	logStatus   = input.Pattern(`^to=<([^>]*)>,(?: orig_to=<([^>]*)>,)? .*?status=(\w+) \((.*)\)$`)
 	logNext     = input.Pattern(`(?:^forwarded| queued) as (\w+)$`)
@@ -26,16 +28,30 @@ var (
 
 // message is what the log says about one queue ID.
 type message struct {
-	id, from, owner string
-	client          string
-	messageID       string
-	redirector      string     // the account whose filter has sent it
-	list            string     // which allow or block list has decided
-	spam            string     // the score and the main rules
-	source          *attempt   // that has passed it here from another queue ID
-	attempts        []*attempt // the first for each recipient
-	open            map[string]*attempt
-	removed         time.Time
+	arrival
+	id, from string
+	client   string
+	onNode   *arrival   // that a node has logged before it passed the message on
+	list     string     // which allow or block list has decided
+	spam     string     // the score and the main rules
+	source   *attempt   // that has passed it here from another queue ID
+	attempts []*attempt // the first for each recipient
+	open     map[string]*attempt
+	removed  time.Time
+}
+
+// origin returns whose a message is.
+func (m *message) origin() Origin {
+	const maxSteps = 10 // A reused ID could close a circle.
+	trail := []arrival{m.arrival}
+	for m.source != nil && len(trail) < maxSteps {
+		m = m.source.message
+		trail = append(trail, m.arrival)
+	}
+	if m.onNode != nil {
+		trail = append(trail, *m.onNode)
+	}
+	return whose(trail)
 }
 
 // attempt is the latest news about one recipient of a message.
@@ -74,9 +90,10 @@ func (h *history) read(text string) {
 	program, process, id, text := line[2], line[3], line[4], text[len(line[0]):]
 	if refusal := logReject().FindStringSubmatch(text); refusal != nil {
 		h.readRefusal(process, id, text, refusal)
-	} else if id, large := strings.CutSuffix(text, ": queue file size limit exceeded"); large {
+	} else if id, large := strings.CutSuffix(text, ": queue file size limit exceeded"); large && line[4] == "warning" {
 		m, envelope := h.message(id), h.envelopes[process]
-		h.refuse(Delivery{From: cmp.Or(envelope.From, m.owner, "unknown"), To: envelope.To, Owner: m.owner, Reason: "the message from " + m.client + " exceeds the size limit"})
+		owner := m.origin().Owner
+		h.refuse(Delivery{From: cmp.Or(envelope.From, owner, "unknown"), To: envelope.To, Owner: owner, Reason: "the message from " + m.client + " exceeds the size limit"})
 	} else if id := line[4]; id == "fatal" && strings.HasSuffix(program, "/sendmail") {
 		if refusal := logSendmail().FindStringSubmatch(text); refusal != nil {
 			h.refuse(Delivery{From: refusal[1], Owner: refusal[2], Reason: "sendmail: " + refusal[3]})
@@ -88,7 +105,7 @@ func (h *history) read(text string) {
 
 // readRefusal takes a line in which smtpd or a milter decides on an SMTP command.
 func (h *history) readRefusal(process, id, text string, line []string) {
-	d := Delivery{From: line[3], To: line[4], Reason: line[2], Owner: cmp.Or(login(text), h.message(id).owner)}
+	d := Delivery{From: line[3], To: line[4], Reason: line[2], Owner: cmp.Or(h.message(id).origin().Owner, refusedLogin(text, line[2]))}
 	if line[1] == "filter" { // A node logs this for inbound mail. No other line has the envelope of a message that is too large.
 		h.envelopes[process] = d
 	} else if !fromNode(text) {
@@ -96,12 +113,30 @@ func (h *history) readRefusal(process, id, text string, line []string) {
 	}
 }
 
-// login returns the account that a line names as the client's, or "".
-func login(text string) string {
-	if found := logLogin().FindStringSubmatch(text); found != nil {
-		return strings.ToLower(found[1])
+// refusedLogin returns the account that the line of a refusal names as the client's, or "". The client has chosen the
+// addresses in that line, so the login counts only where none of them can be.
+func refusedLogin(text, reply string) string {
+	found := logLogin().FindStringSubmatch(text)
+	if found == nil && strings.Count(text, "; from=<") == 1 {
+		found = logNotOwned().FindStringSubmatch(reply)
 	}
-	return ""
+	if found == nil {
+		return ""
+	}
+	return strings.ToLower(found[1])
+}
+
+// loggedVerdict returns the value of verdictHeader if a line logs it. The line has the beginning of the header, then the
+// addresses, and the whole value at its end.
+func loggedVerdict(text string) (verdict string, found bool) {
+	text, found = strings.CutPrefix(text, "milter-header-info: header "+verdictHeader+": ")
+	end := strings.LastIndex(text, ">: ")
+	if !found || end < 0 {
+		return "", false
+	}
+	beginning, _, _ := strings.Cut(text, " ")
+	verdict = text[end+len(">: "):]
+	return verdict, strings.HasPrefix(verdict, beginning)
 }
 
 // fromNode reports whether a line is about a node's attempt to pass a message on. That node logs a refusal itself.
@@ -109,13 +144,20 @@ func fromNode(text string) bool { return strings.Contains(text, " helo=<node.iwx
 
 // readMessage takes a line about a queue ID.
 func (h *history) readMessage(program, id, text string) {
-	if arrival := logArrival().FindStringSubmatch(text); arrival != nil {
-		h.arrive(id, arrival[1], cmp.Or(arrival[2], login(text)), arrival[3])
+	if client := logClient().FindStringSubmatch(text); client != nil {
+		h.arrive(id, client[1], client[2], "")
+		return
+	}
+	if pickup := logPickup().FindStringSubmatch(text); pickup != nil {
+		h.arrive(id, "", pickup[1], pickup[2])
 		return
 	}
 	m := h.message(id)
-	if messageID, found := strings.CutPrefix(text, "message-id="); found {
-		m.messageID = messageID
+	if strings.HasPrefix(text, "message-id=") { // The sender has written the rest of this line.
+		return
+	}
+	if verdict, found := loggedVerdict(text); found {
+		m.verdict = verdict
 	} else if text == "removed" {
 		if strings.HasSuffix(program, "/postsuper") {
 			h.change(m, "discarded", "by the administrator: ")
@@ -135,13 +177,11 @@ func (h *history) readMessage(program, id, text string) {
 		case order[1] == "hold":
 			h.add(m, "", attempt{to: order[4], original: order[4], state: "held", reason: cmp.Or(order[5], "on hold")})
 		case order[1] == "reject" && !fromNode(text):
-			h.refuse(Delivery{ID: id, From: m.from, To: order[4], Owner: m.owner, Reason: order[5]})
+			h.refuse(Delivery{ID: id, From: m.from, To: order[4], Owner: m.origin().Owner, Reason: order[5]})
 		case name == "X-Iwx-Drop":
 			h.add(m, "", attempt{to: order[4], original: order[4], state: "discarded", reason: order[5]})
 		case name == "X-Iwx-Spam":
 			m.spam = strings.Join(strings.Fields(strings.ReplaceAll(order[5], "?", " ")), " ") // Postfix logs a fold as "??".
-		case name == "X-Iwx-By":
-			m.redirector = order[5]
 		case name == "X-Iwx-List":
 			m.list = cmp.Or(order[5], value) // Postfix cuts the header off after 60 bytes.
 		}
@@ -175,7 +215,7 @@ func (h *history) readStatus(program string, m *message, a attempt) {
 // delivery returns what became of a recipient, with the sender and the address that the message entered this server with.
 func (h *history) delivery(a *attempt) Delivery {
 	d := Delivery{At: a.at, ID: a.id, State: a.state, Reason: a.reason, Recipient: a.original, Final: a.to, order: a.order}
-	first, list, spam := a.message, a.list, ""
+	list, spam := a.list, ""
 	for step, hops := a, 0; step != nil && hops < 10; step, hops = step.source, hops+1 { // A reused ID could close a circle.
 		if strings.EqualFold(step.to, d.Recipient) {
 			d.Recipient = step.original
@@ -186,10 +226,12 @@ func (h *history) delivery(a *attempt) Delivery {
 			}
 		}
 		spam = cmp.Or(spam, step.spam)
-		first, list, d.From = step.message, cmp.Or(list, step.list), cmp.Or(originalSender(step.from), d.From)
+		list, d.From = cmp.Or(list, step.list), cmp.Or(originalSender(step.from), d.From)
 	}
 	d.Recipient, _ = forwardedAlias(originalSender(d.Recipient))
-	d.To, d.Owner = d.Recipient, first.owner
+	origin := a.origin()
+	d.To, d.Owner, d.Submitted = d.Recipient, origin.Owner, origin.Submitted
+	d.forwarded = d.Via != "" || origin.redirected
 	if a.mailbox {
 		d.Account = mail.Base(a.to)
 	}
@@ -203,13 +245,8 @@ func (h *history) delivery(a *attempt) Delivery {
 	} else if d.Via != "" {
 		d.To, notes = a.to, []string{"forwarded by " + d.Via}
 	}
-	// Without rspamd, only the Message-ID connects a redirect with Dovecot's log. Dovecot submits mail from 127.0.0.1.
-	redirector := first.redirector
-	if redirector == "" && d.Owner == "" && strings.HasSuffix(first.client, "[127.0.0.1]") {
-		redirector = h.redirects[first.messageID+" "+strings.ToLower(d.Recipient)]
-	}
-	if redirector != "" {
-		d.Owner, notes = redirector, append(notes, "redirected by "+redirector)
+	if origin.redirected {
+		notes = append(notes, "redirected by "+origin.Owner)
 	}
 	if why := cmp.Or(list, spam); why != "" {
 		notes = append(notes, why)

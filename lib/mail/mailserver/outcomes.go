@@ -2,6 +2,7 @@ package mailserver
 
 import (
 	"context"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"iwx/lib/mail"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -22,9 +24,27 @@ var (
 	// logRelay finds the name of the server that Postfix has reached.
 	logRelay = input.Pattern(`, relay=([^\[\s]+)\[`)
 
-	// badAddress matches the status codes that blame one recipient or its domain instead of the sender (RFC 3463).
-	badAddress = input.Pattern(`\b[45]\d\d[ -][45]\.(1\.([1236]|10)|2\.[12])\b`)
+	// logCode finds the status code (RFC 3463), which precedes the reply. Postfix makes 5.0.0 of a refusal without one.
+	logCode = input.Pattern(`, dsn=(\d\.\d+\.\d+), status=`)
 )
+
+// Postfix appends the step of the session to the reason, whatever the other side has said.
+const (
+	afterRecipient = "(in reply to RCPT TO command)"
+	afterData      = "DATA command)"
+)
+
+// blamesRecipient reports whether a failure is about one recipient, and so says nothing about the cluster's standing.
+func blamesRecipient(code, reason string) bool {
+	class, detail, _ := strings.Cut(code, ".")
+	switch detail {
+	case "1.1", "1.2", "1.3", "1.6", "1.10", "2.1", "2.2": // the address or its mailbox
+		return true
+	case "1.7", "1.8": // the sender's address, which many servers refuse only once they have a recipient
+		return false
+	}
+	return class == "5" && strings.HasSuffix(reason, afterRecipient) && !strings.HasPrefix(detail, "7.")
+}
 
 // providerOf returns the name of a mail server without its first label. That groups the servers of a provider, and so the
 // domains that it hosts.
@@ -70,7 +90,11 @@ func readHandoff(text, program string, relayed bool, now time.Time) (o handoff, 
 		return o, false
 	}
 	status := logStatus().FindStringSubmatch(text[len(line[0]):])
-	if status == nil || badAddress().MatchString(status[4]) {
+	code := logCode().FindStringSubmatch(text)
+	if status == nil || code == nil {
+		return o, false
+	}
+	if status[3] != "sent" && blamesRecipient(code[1], status[4]) {
 		return o, false
 	}
 	o.Delivery = Delivery{At: logTime(line[1], now), ID: line[4], To: status[1], State: status[3], Reason: status[4]}
@@ -102,6 +126,7 @@ const (
 	recent = 10 // the number of outcomes by which a smart host or a provider is judged
 
 	minRejected = 5 // messages that a provider has to reject, so that a few to a mistyped domain raise no alert
+	minRefused  = 3 // messages of one sender that a smart host has to refuse
 )
 
 // failures returns the failures among the recent outcomes, and whether most have failed without a recovery since.
@@ -123,9 +148,8 @@ func refusals(list []handoff) Pile {
 	if len(list) == 0 {
 		return Pile{}
 	}
-	// Postfix appends the step of the session, whatever the other side has said.
 	last := list[len(list)-1]
-	judged := strings.HasSuffix(last.Reason, "RCPT TO command)") || strings.HasSuffix(last.Reason, "DATA command)")
+	judged := strings.HasSuffix(last.Reason, afterRecipient) || strings.HasSuffix(last.Reason, afterData)
 	pile, mostly := failures(list)
 	if last.State == "deferred" && !judged || mostly && pile.Widespread() {
 		return pile
@@ -133,23 +157,95 @@ func refusals(list []handoff) Pile {
 	return Pile{}
 }
 
-// rejections returns the bounces at each provider that rejects most messages. Deferrals do not count: greylisting is
-// normal, and the others become late mail.
+// rejections returns the bounces at each provider that rejects most messages.
 func rejections(list []handoff) map[string]Pile {
-	byProvider, seen := map[string][]handoff{}, map[[2]string]bool{}
+	return mostlyBounced(list, minRejected, func(o handoff) string { return o.provider })
+}
+
+// mostlyBounced returns the bounces of each group in which most messages bounce, and at least so many. The group "" is
+// left out. Deferrals do not count: greylisting is normal, and the others become late mail.
+func mostlyBounced(list []handoff, least int, groupOf func(handoff) string) map[string]Pile {
+	groups, seen := map[string][]handoff{}, map[[2]string]bool{}
 	for _, o := range list {
-		message := [2]string{o.provider, o.ID}
-		if o.provider != "" && o.State != "deferred" && !seen[message] {
+		group := groupOf(o)
+		message := [2]string{group, o.ID}
+		if group != "" && o.State != "deferred" && !seen[message] {
 			seen[message] = true
-			byProvider[o.provider] = append(byProvider[o.provider], o)
+			groups[group] = append(groups[group], o)
 		}
 	}
 	piles := map[string]Pile{}
-	for provider, own := range byProvider {
+	for group, own := range groups {
 		pile, mostly := failures(own)
-		if mostly && pile.Size >= minRejected {
-			piles[provider] = pile
+		if mostly && pile.Size >= least {
+			piles[group] = pile
 		}
 	}
 	return piles
+}
+
+// Forwards stands for all forwarded and redirected mail among the senders that a smart host refuses.
+const Forwards = "forwards"
+
+// sendersOf returns the sender of each message among the outcomes by queue ID: Forwards, the domain of an account, a UID,
+// or "". That takes the whole mail log, so it returns nil while too few have bounced for it to matter, and looks only for
+// those that are not known from the last call.
+func (p Places) sendersOf(ctx context.Context, list []handoff, known map[string]string, now time.Time) map[string]string {
+	bounced := lists.Filter(list, func(o handoff) bool { return o.State == "bounced" })
+	if len(bounced) < minRefused {
+		return nil
+	}
+	senders, unknown := map[string]string{}, map[string]bool{}
+	since := now
+	for _, o := range list {
+		sender, found := known[o.ID]
+		senders[o.ID] = sender
+		if !found {
+			unknown[o.ID] = true
+		}
+		if !found && o.At.Before(since) {
+			since = o.At
+		}
+	}
+	if len(unknown) == 0 {
+		return senders
+	}
+	const beforehand = 15 * time.Minute // within which a message has arrived, unless it was deferred
+	h := newHistory(Query{Search: &Search{}, Since: since.Add(-beforehand), Now: now})
+	file, err := p.postconf(ctx, "-h", "maillog_file")
+	if err == nil {
+		err = readRecentLog(ctx, file, h.Since, h.read)
+	}
+	if err != nil {
+		return known // The next call tries again.
+	}
+	for _, d := range h.finish() {
+		switch {
+		case !unknown[d.ID]:
+		case d.forwarded:
+			senders[d.ID] = Forwards
+		default:
+			senders[d.ID] = mail.Domain(d.Owner)
+		}
+	}
+	return senders
+}
+
+// judge sets Refused, RefusedSenders and Rejected from the latest outcomes. Each failure counts for only one of them.
+func (b *Backlog) judge(list []handoff, relayed bool) {
+	b.Refused, b.RefusedSenders, b.Rejected = Pile{}, nil, nil
+	if relayed {
+		b.Refused = refusals(list)
+	}
+	refused := mostlyBounced(list, minRefused, func(o handoff) string { return b.Senders[o.ID] })
+	others := lists.Filter(list, func(o handoff) bool { return refused[b.Senders[o.ID]].Size == 0 })
+	accepted := slices.ContainsFunc(others[max(0, len(others)-recent):], func(o handoff) bool { return o.State == "sent" })
+	if b.Refused.Size > 0 && (len(refused) == 0 || !accepted || refusals(others).Size > 0) {
+		return // The smart host fails for everybody, which explains the rest.
+	}
+	b.RefusedSenders = slices.Sorted(maps.Keys(refused))
+	if len(refused) > 0 {
+		b.Refused = refused[b.RefusedSenders[0]]
+	}
+	b.Rejected = rejections(others)
 }

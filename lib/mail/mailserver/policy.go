@@ -123,6 +123,9 @@ func (s *server) sendersFile(d *mail.Directory, sieve, postfix uint32) string {
 	book.addLists(line)
 	for i := range d.Addresses {
 		a := &d.Addresses[i]
+		if successor := d.Successor(a.Name); successor != a.Name {
+			line("former", a.Name, successor)
+		}
 		if a.IsAlias() {
 			continue
 		}

@@ -123,6 +123,13 @@ local function order(task, what, reason)
   task:set_milter_reply({ add_headers = { ["X-Iwx-" .. what] = { value = reason, order = 1 } } })
 end
 
+-- record_owner leaves the verdict from which the queue and the log know whose a message is; see origin.go. It goes above
+-- Postfix's Received line, where no sender can write.
+local function record_owner(task, owner, redirected)
+  local verdict = redirected and owner or "sent:" .. owner
+  task:set_milter_reply({ add_headers = { ["X-Iwx-By"] = { value = verdict, order = 0 } } })
+end
+
 -- strip removes the header lines with these names that the message came with.
 local function strip(task, ...)
   for _, name in ipairs({ ... }) do
@@ -246,9 +253,11 @@ local function admit(task, d, login)
 end
 
 local function from_account(task, d, sender)
-  local login = sender.login:lower()
+  local name = sender.login:lower()
+  local login = d.former[name] or name -- The account may have been renamed while the message was on a node.
   task:set_user(login)
-  local other = foreign(task, d, login)
+  record_owner(task, login)
+  local other = foreign(task, d, login) and foreign(task, d, name)
   if other then
     -- A node has accepted the message already, and could not return it to the null sender.
     local returnable = sender.connected or mailbox((task:get_from("smtp") or {})[1])
@@ -324,6 +333,7 @@ local function from_sieve(task, d)
     return
   end
   task:set_user(login)
+  record_owner(task, login, redirected)
   skip_checks(task)
   local recipient = (task:get_recipients("smtp") or {})[1]
   if sent_before(task, login, recipient.addr, redirected) then
@@ -331,9 +341,6 @@ local function from_sieve(task, d)
   end
   if not redirected and is_reply(task) and unattended:match(recipient.addr) then
     return order(task, "Discard", "nobody reads replies to this address")
-  end
-  if redirected then
-    order(task, "By", login) -- Postfix logs it with the queue ID, which Dovecot's log does not have.
   end
   local address, domain = author(task)
   if not redirected and owns(d, login, address, domain) then
@@ -518,6 +525,7 @@ local function identify(task)
     from_sieve(task, d)
   elseif sender.uid then
     task:set_user("uid " .. sender.uid)
+    record_owner(task, sender.uid)
     if is_customer(d, sender.uid) then
       from_customer(task, d, sender)
     else
@@ -526,6 +534,9 @@ local function identify(task)
   elseif sender.unnamed then
     from_system(task, d, false)
   else
+    if sender.unproven then -- Any site on a node can connect from its address, and claim to pass on somebody's mail.
+      record_owner(task, "")
+    end
     sender = before_filter(task, d, sender) or sender
     if sender.ip then
       from_stranger(task, sender)

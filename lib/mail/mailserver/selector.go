@@ -22,43 +22,17 @@ func SubmittedBefore(uid string, since int64) string { return fmt.Sprint(uid, "<
 func (w *Waiting) Matches(selector string) bool {
 	var since int64
 	if _, err := fmt.Sscanf(strings.TrimPrefix(selector, w.Owner), ">=%d", &since); err == nil {
-		return !w.predates(since)
+		return !w.Origin().predates(since)
 	}
 	if _, err := fmt.Sscanf(strings.TrimPrefix(selector, w.Owner), "<%d", &since); err == nil {
-		return w.predates(since)
+		return w.Origin().predates(since)
 	}
 	return selector == w.Owner || selector == "#"+w.ID || selector == Spam && w.Held && w.Reason == heldSpam
 }
 
-// predates reports whether the message was submitted before a Unix time.
-func (w *Waiting) predates(since int64) bool {
-	if w.Submitted.IsZero() {
-		return w.Since.Unix() < since
-	}
-	return w.Submitted.Unix() < since
-}
-
-// Site returns the present site whose user has submitted the message, or nil.
-func (w *Waiting) Site(d *mail.Directory) *mail.Site {
-	site := d.SiteOf(w.Owner)
-	if site == nil || w.predates(site.Since) {
-		return nil
-	}
-	return site
-}
-
-// OwnerName returns the owner as the administrator names it: by the domain of a site, or else as it is. A deleted site
-// has only its UID.
-func (w *Waiting) OwnerName(d *mail.Directory) string {
-	if site := w.Site(d); site != nil {
-		return site.Domain
-	}
-	return w.Owner
-}
-
 // NeedsPermit reports whether the filter would hold the message because its sender is a suspended site, or is deleted.
 func (w *Waiting) NeedsPermit(d *mail.Directory) bool {
-	if site := w.Site(d); site != nil {
+	if site := w.Origin().Site(d); site != nil {
 		return site.Suspended
 	}
 	return w.Owner != "" && d.Find(w.Owner) == nil

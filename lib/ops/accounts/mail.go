@@ -99,11 +99,14 @@ func (x *Executor) addGrants() error {
 }
 
 // holdStopped holds the queued mail of the accounts and sites that the plans have suspended, and of the mailboxes that
-// they have deleted.
+// they have suspended or deleted.
 func (x *Executor) holdStopped() {
 	var senders mailops.Senders
 	for _, a := range x.accounts {
 		senders.Mailboxes = append(senders.Mailboxes, a.Names(reconcile.Delete, reconcile.Mailbox)...)
+		if !x.LeaveMail {
+			senders.Mailboxes = append(senders.Mailboxes, suspendedMailboxes(a.Have.Addresses, a.After.Addresses)...)
+		}
 		if a.Op != reconcile.Apply || len(a.Before) == 0 {
 			continue
 		}
@@ -122,6 +125,17 @@ func (x *Executor) holdStopped() {
 	if len(senders.UIDs)+len(senders.Mailboxes) > 0 {
 		mailops.HoldQueued(x.ctx, x.Server, senders)
 	}
+}
+
+// suspendedMailboxes returns the names of the mailboxes that a change suspends.
+func suspendedMailboxes(before, after []mail.Address) (names []string) {
+	have := mail.Directory{Addresses: before}
+	for _, now := range after {
+		if old := have.Find(now.Name); old != nil && now.Suspended && !old.Suspended {
+			names = append(names, now.Name)
+		}
+	}
+	return names
 }
 
 // checkTargets fails if the change would make mail bounce or loop, or let a mailbox send as another customer.
@@ -196,16 +210,15 @@ func (x *Executor) clearMailboxes() (settle func(), err error) {
 // serveMail has the manager's mail server load the change, and ends the sessions whose logins no longer work.
 func (x *Executor) serveMail() error {
 	defer x.holdStopped()
-	var closed, held []string
+	var closed []string
 	changed := x.Sites.Change.ChangesMail()
 	for _, a := range x.accounts {
 		closed = append(closed, a.Names(reconcile.Delete, reconcile.Mailbox)...)
+		closed = append(closed, suspendedMailboxes(a.Have.Addresses, a.After.Addresses)...)
 		have := mail.Directory{Addresses: a.Have.Addresses}
 		for _, now := range a.After.Addresses {
-			if old := have.Find(now.Name); old != nil && now.Suspended && !old.Suspended {
-				held = append(held, now.Name)
-			} else if old != nil && now.Hash != old.Hash {
-				closed = append(closed, now.Name)
+			if old := have.Find(now.Name); old != nil && now.Hash != old.Hash {
+				closed = lists.AppendNew(closed, now.Name)
 			}
 		}
 		for _, d := range a.Have.MailDomains {
@@ -221,11 +234,7 @@ func (x *Executor) serveMail() error {
 		return err
 	}
 	var failed fault.List
-	for _, name := range held {
-		_, err := mailserver.Act(x.ctx, x.Root, mailserver.HoldQueued, name)
-		failed.Add(err)
-	}
-	for _, name := range append(closed, held...) {
+	for _, name := range closed {
 		failed.Add(mailserver.Kick(x.ctx, x.Root, name))
 	}
 	return failed.Join()

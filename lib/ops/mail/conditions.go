@@ -17,6 +17,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // Conditions returns the conditions of the cluster's mail. Call it on the manager.
@@ -37,7 +38,7 @@ func Conditions(ctx context.Context, server *local.Server) ([]condition.Conditio
 	if err != nil {
 		return append(list, condition.Condition{Kind: condition.KindHeldMail, State: "unknown", Severity: condition.Unknown, Detail: fault.Message(err)}), nil
 	}
-	return slices.Concat(list, heldMail(backlog.Held, server.Now()), smartHost(backlog.Refused), rejectedMail(backlog.Rejected),
+	return slices.Concat(list, heldMail(backlog.Held, server.Now()), smartHost(ctx, server, backlog), rejectedMail(backlog.Rejected),
 		nodestatus.LateMail(backlog.LateMail())), nil
 }
 
@@ -73,13 +74,40 @@ func heldMail(held map[string]mailserver.Pile, now time.Time) (list []condition.
 	return list
 }
 
-// smartHost returns a warning if the smart host is down, or refuses most mail.
-func smartHost(refused mailserver.Pile) []condition.Condition {
+// smartHost returns a warning if the smart host is down, or refuses most mail, or that of some senders. It is the same
+// condition in each case, so a refusal that spreads raises one alert.
+func smartHost(ctx context.Context, server *local.Server, backlog mailserver.Backlog) []condition.Condition {
+	refused := backlog.Refused
 	if len(refused.IDs) == 0 {
 		return nil
 	}
+	detail := fmt.Sprintf("mail to %.200s was %.500s", refused.To, refused.Reason)
+	if len(backlog.RefusedSenders) > 0 {
+		detail = "it refuses " + describeSenders(ctx, server, backlog.RefusedSenders) + "; " + detail
+	}
 	return []condition.Condition{{Kind: condition.KindSmartHost, State: "failing", Severity: condition.Warning, Since: refused.Since,
-		Detail: "mail to " + refused.To + " was " + refused.Reason, Hint: "iwx-mail smart-host show\nsee which mail is affected: iwx-mail log"}}
+		Detail: detail, Hint: "iwx-mail smart-host show\nsee which mail is affected: iwx-mail log"}}
+}
+
+// describeSenders returns a phrase such as "the mail of example.org and forwarded mail" for Backlog.RefusedSenders.
+func describeSenders(ctx context.Context, server *local.Server, senders []string) string {
+	directory, err := server.Store.MailAsEntered(ctx)
+	if err != nil {
+		directory = &mail.Directory{} // A site then appears as its UID.
+	}
+	var phrases []string
+	for _, sender := range senders {
+		name := mailserver.Origin{Owner: sender, Submitted: server.Now()}.Name(directory)
+		switch {
+		case sender == mailserver.Forwards:
+			phrases = append(phrases, "forwarded mail")
+		case strings.Contains(name, "."):
+			phrases = lists.AppendNew(phrases, "the mail of "+name)
+		default:
+			phrases = append(phrases, "the mail of UID "+name)
+		}
+	}
+	return human.JoinAtMost(phrases, 10)
 }
 
 // limitedSenders returns a condition for each site and account that has reached its hourly limit.

@@ -49,11 +49,15 @@ type Senders struct {
 	UIDs      []uint32 // of their sites
 	Domains   []string // for all mailboxes in them
 	Mailboxes []string
+
+	Customer string // the user, if these are all senders of an account that still exists
 }
 
 // includes reports whether the owner of a queued message is one of the senders.
-func (s Senders) includes(owner string) bool {
+func (s Senders) includes(directory *mail.Directory, origin mailserver.Origin) bool {
+	owner := origin.Owner
 	if strings.Contains(owner, "@") {
+		owner = origin.Name(directory)
 		return slices.Contains(s.Domains, mail.Domain(owner)) || slices.Contains(s.Mailboxes, owner)
 	}
 	return slices.ContainsFunc(s.UIDs, func(uid uint32) bool { return fmt.Sprint(uid) == owner })
@@ -135,11 +139,21 @@ func reviewQueues(ctx context.Context, server *local.Server, senders Senders, ho
 	if err != nil {
 		return err
 	}
+	together := senders.Customer != "" && len(list) > 1
 	for _, pending := range list {
 		server.Notef("%s: %s", state, pending.Summary)
-		server.Hint("iwx-mail queue, then iwx-mail discard " + pending.Owner + " or iwx-mail release " + pending.Owner)
+		if !together {
+			hintRelease(server, pending.Owner)
+		}
+	}
+	if together {
+		hintRelease(server, "--customer "+senders.Customer)
 	}
 	return missing
+}
+
+func hintRelease(server *local.Server, selection string) {
+	server.Hint("iwx-mail queue, then iwx-mail discard " + selection + " or iwx-mail release " + selection)
 }
 
 // summarize groups messages by their owners, and sorts those.
@@ -151,7 +165,7 @@ func summarize(ctx context.Context, server *local.Server, messages []queued) (li
 	if err != nil {
 		return nil, err
 	}
-	byOwner := lists.Group(messages, func(message queued) string { return message.OwnerName(directory) })
+	byOwner := lists.Group(messages, func(message queued) string { return message.Origin().Name(directory) })
 	for _, owner := range slices.Sorted(maps.Keys(byOwner)) {
 		list = append(list, Pending{Owner: owner, Summary: describeQueued(directory, owner, byOwner[owner])})
 	}
@@ -170,6 +184,13 @@ func findQueued(ctx context.Context, server *local.Server, senders Senders) (fou
 	if err != nil {
 		return nil, nil, err
 	}
+	if len(lines) == 0 {
+		return nil, missing, nil
+	}
+	directory, err := server.Store.MailAsEntered(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
 	seen := map[[2]string]bool{}
 	for _, line := range lines {
 		message := queued{server: line.Server}
@@ -177,7 +198,7 @@ func findQueued(ctx context.Context, server *local.Server, senders Senders) (fou
 			return nil, nil, fault.Errorf("queue of %s: %w", line.Server, err)
 		}
 		key := [2]string{message.server, message.ID}
-		if senders.includes(message.Owner) && !seen[key] {
+		if senders.includes(directory, message.Origin()) && !seen[key] {
 			seen[key] = true
 			found = append(found, message)
 		}
@@ -212,7 +233,7 @@ func describeQueued(directory *mail.Directory, owner string, messages []queued) 
 	for _, name := range slices.Sorted(maps.Keys(byServer)) {
 		places = append(places, fmt.Sprintf("%d on %s", len(byServer[name]), name))
 	}
-	if site := messages[0].Site(directory); site != nil && site.Others != nil {
+	if site := messages[0].Origin().Site(directory); site != nil && site.Others != nil {
 		owner += " and the other sites of its user"
 	} else if site == nil && !strings.Contains(owner, "@") {
 		owner = "UID " + owner

@@ -140,6 +140,9 @@ func (v *editVerb) Run(c *cli.Context, m *mailboxes) error {
 	if added != nil {
 		m.warnIfSuspended(c, a, "nothing is forwarded")
 	}
+	if v.Incoming == "discard" && m.hasVacation(c, a.Name) {
+		warnNoReply(c, a.Name)
+	}
 	return m.changeAccount(c, a.Name, func(a *mail.Address) error {
 		if v.Incoming != "" {
 			a.Discard = v.Incoming == "discard"

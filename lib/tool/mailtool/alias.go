@@ -55,6 +55,9 @@ func (v *aliasAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	if a == nil || a.IsAlias() {
 		return m.changeAlias(c, name, targets, nil)
 	}
+	if err := m.checkNothingWaits(c, name); err != nil {
+		return err
+	}
 	alias := mail.Address{Name: name, To: changeTargets(nil, targets, nil)}
 	if err := m.changeAccount(c, name, func(a *mail.Address) error { *a = alias; return nil }); err != nil {
 		return err

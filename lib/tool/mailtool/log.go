@@ -3,7 +3,6 @@ package mailtool
 import (
 	"cmp"
 	"encoding/json"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -45,7 +44,6 @@ func (v *logVerb) Run(c *cli.Context, m *mailboxes) error {
 	if v.Lines > 0 {
 		list = list[max(0, len(list)-v.Lines):]
 	}
-	owner := m.ownerNames()
 	state := func(r row) any {
 		level, known := map[string]human.Level{"sent": human.Good, "deferred": human.Warn, "held": human.Warn}[r.is.State]
 		if !known {
@@ -63,7 +61,7 @@ func (v *logVerb) Run(c *cli.Context, m *mailboxes) error {
 		{Name: "id", Value: func(r row) any { return r.is.ID }, Detail: true},
 		{Name: "folder", Value: func(r row) any { return r.is.Folder }, Detail: true},
 		{Name: "account", Value: func(r row) any { return r.is.Account }, Detail: true},
-		{Name: "owner", Value: func(r row) any { return owner(r.is.Owner) }, Detail: true},
+		{Name: "owner", Value: func(r row) any { return r.is.Origin().Name(m.directory) }, Detail: true},
 		{Name: "recipient", Value: func(r row) any { return cmp.Or(r.is.Recipient, r.is.To) }, Detail: true},
 	}}.Write(c, v.Output, list), missing)
 }
@@ -104,15 +102,6 @@ func (v *logVerb) deliveries(c *cli.Context, m *mailboxes) (list []messageTrace[
 	}
 	slices.SortStableFunc(list, func(a, b row) int { return a.is.At.Compare(b.is.At) })
 	return list, missing, nil
-}
-
-// ownerNames returns a function that replaces the UID of a site with its domain.
-func (m *mailboxes) ownerNames() func(owner string) string {
-	sites := map[string]string{}
-	for _, s := range m.directory.Sites {
-		sites[fmt.Sprint(s.UID)] = s.Domain
-	}
-	return func(owner string) string { return cmp.Or(sites[owner], owner) }
 }
 
 // messageTrace holds a server's data about a message.

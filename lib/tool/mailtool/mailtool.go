@@ -3,6 +3,7 @@
 package mailtool
 
 import (
+	"maps"
 	"slices"
 
 	"iwx/lib/cli"
@@ -24,7 +25,8 @@ func Tool() cli.Tool {
 			"domain add": `iwx-mail domain add example.org
 				iwx-mail domain add shop.example --send-only
 				iwx-mail domain add example.org --mx in.filter.example --filter-from 192.0.2.0/24`,
-			"release": `iwx-mail release ann@example.org`,
+			"release": `iwx-mail release ann@example.org
+				iwx-mail release --customer shop`,
 			"discard": `iwx-mail discard shop.example
 				iwx-mail discard 20017
 				iwx-mail discard --spam`,
@@ -153,6 +155,9 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 	}
 	if kind == "domain" || kind == "owner" {
 		list = view.Offer(m.directory.Domains)
+	}
+	if kind == "customer" {
+		list = view.Offer(slices.Sorted(maps.Keys(m.directory.Senders)))
 	}
 	if kind == "sender" {
 		for _, owner := range c.Args {

@@ -9,6 +9,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/site/weblog"
 	"iwx/lib/sys/fault"
@@ -42,22 +43,23 @@ func (v *queueVerb) Run(c *cli.Context, m *mailboxes) error {
 		{Name: "reason", Value: reason, Wrap: true},
 		{Name: "id", Value: func(r row) any { return r.is.ID }, Detail: true},
 		{Name: "held", Value: func(r row) any { return r.is.Held }, Detail: true},
-		{Name: "owner", Value: func(r row) any { return r.is.OwnerName(m.directory) }, Detail: true},
+		{Name: "owner", Value: func(r row) any { return r.is.Origin().Name(m.directory) }, Detail: true},
 	}}.Write(c, v.Output, list), missing)
 }
 
 // act has all servers apply an action to the selected messages. missing is the error for servers that could not.
-func (m *mailboxes) act(c *cli.Context, action, selector string, limit time.Duration) (total mailserver.Count, missing, err error) {
-	answers, missing, err := ask[json.RawMessage](c, m, weblog.Request{Mail: action, Address: selector, Lines: 1}, limit)
-	if err != nil {
-		return total, nil, err
-	}
-	for _, answer := range answers {
-		var count mailserver.Count
-		if json.Unmarshal(answer.is, &count) == nil {
-			total.Messages += count.Messages
-			total.Recipients += count.Recipients
-			total.Owner = cmp.Or(total.Owner, count.Owner)
+func (m *mailboxes) act(c *cli.Context, action string, batches []batch, limit time.Duration) (total mailserver.Count, missing, err error) {
+	for _, b := range batches {
+		answers, silent, err := ask[json.RawMessage](c, m, weblog.Request{Mail: action, Address: b.selector, Lines: 1}, limit)
+		if err != nil {
+			return total, nil, err
+		}
+		missing = cmp.Or(missing, silent)
+		for _, answer := range answers {
+			var count mailserver.Count
+			if json.Unmarshal(answer.is, &count) == nil {
+				total.Messages += count.Messages
+			}
 		}
 	}
 	nodes, err := m.Store.Registrations(c)
@@ -74,36 +76,65 @@ type releaseVerb struct{ selection }
 // Run delivers the selected messages now, regardless of the hourly limit. Releasing all of a sender's mail also starts a
 // new hour for it.
 func (v *releaseVerb) Run(c *cli.Context, m *mailboxes) error {
-	selector, messages, err := v.find(c, m)
+	batches, err := v.find(c, m)
 	if err != nil {
 		return err
 	}
-	if a := m.directory.Find(selector); a != nil && m.directory.IsSuspended(a) {
-		return fault.Hint(fault.New(fault.Failed, "%s is suspended", a.Name), "iwx-mail resume %s", a.Name)
+	var ready []batch
+	var suspended error
+	for _, b := range batches {
+		if err := v.checkResumed(m, b); err != nil {
+			suspended = cmp.Or(suspended, err)
+			continue
+		}
+		if err := m.credit(c, b.selector, b.messages); err != nil {
+			return err
+		}
+		stopped := lists.Filter(b.messages, func(w mailserver.Waiting) bool { return w.NeedsPermit(m.directory) })
+		if err := mailserver.Permit(m.Root, stopped); err != nil {
+			return err
+		}
+		ready = append(ready, b)
 	}
-	if err := m.credit(c, selector, messages); err != nil {
-		return err
+	if len(ready) == 0 {
+		return suspended
 	}
-	stopped := lists.Filter(messages, func(w mailserver.Waiting) bool { return w.NeedsPermit(m.directory) })
-	if err := mailserver.Permit(m.Root, stopped); err != nil {
-		return err
-	}
-	count, missing, err := m.act(c, mailserver.ReleaseQueued, selector, v.Within)
+	count, missing, err := m.act(c, mailserver.ReleaseQueued, ready, v.Within)
 	if err != nil {
 		return err
 	}
 	c.Notef("released %s", human.Count(count.Messages, "message", "messages"))
-	return missing
+	return cmp.Or(suspended, missing)
+}
+
+// checkResumed fails for the mail of a suspended mailbox. That of suspended sites is released only if it is named itself.
+func (v *releaseVerb) checkResumed(m *mailboxes, b batch) error {
+	account := m.directory.Find(m.directory.Successor(b.selector))
+	if account != nil && m.directory.IsSuspended(account) {
+		err := fault.New(fault.Failed, "%s is suspended", account.Name)
+		if user := m.directory.SuspendedUsers[mail.Domain(account.Name)]; user != "" {
+			return fault.Hint(err, "iwx-account resume %s", user)
+		}
+		return fault.Hint(err, "iwx-mail resume %s", account.Name)
+	}
+	if v.Customer == "" || len(b.messages) == 0 {
+		return nil
+	}
+	if site := b.messages[0].Origin().Site(m.directory); site != nil && site.Suspended {
+		return fault.Hint(fault.New(fault.Failed, "%s is suspended", site.Domain),
+			"resume it first, or to send its mail unsigned: iwx-mail release %s", site.Domain)
+	}
+	return nil
 }
 
 // credit makes room in the hourly count of a sender. A site's mail has yet to pass the filter; an account's is held behind it.
 func (m *mailboxes) credit(c *cli.Context, selector string, messages []mailserver.Waiting) error {
 	if strings.Contains(selector, "@") {
-		return mailserver.Credit(m.Root, selector, 0, true, c.Now())
+		return mailserver.Credit(m.Root, m.directory.Successor(selector), 0, true, c.Now())
 	}
 	sender := m.directory.SiteOf(selector)
 	if len(messages) > 0 {
-		sender = messages[0].Site(m.directory)
+		sender = messages[0].Origin().Site(m.directory)
 	}
 	if sender == nil || selector == mailserver.Spam {
 		return nil
@@ -119,11 +150,11 @@ type discardVerb struct {
 
 // Run deletes the selected messages from all queues after a confirmation.
 func (v *discardVerb) Run(c *cli.Context, m *mailboxes) error {
-	selector, _, err := v.find(c, m)
+	batches, err := v.find(c, m)
 	if err != nil {
 		return err
 	}
-	count, missing, err := m.act(c, mailserver.CountQueued, selector, v.Within)
+	count, missing, err := m.act(c, mailserver.CountQueued, batches, v.Within)
 	if err != nil {
 		return err
 	}
@@ -131,7 +162,7 @@ func (v *discardVerb) Run(c *cli.Context, m *mailboxes) error {
 		if err := c.Confirm(v.Yes.Yes, "delete %s from the queue without notifying anyone?", human.Count(count.Messages, "message", "messages")); err != nil {
 			return err
 		}
-		if count, missing, err = m.act(c, mailserver.DiscardQueued, selector, v.Within); err != nil {
+		if count, missing, err = m.act(c, mailserver.DiscardQueued, batches, v.Within); err != nil {
 			return err
 		}
 	}

@@ -30,13 +30,8 @@ func (v *renameVerb) Run(c *cli.Context, m *mailboxes) error {
 			return err
 		}
 	}
-	// Postfix has already resolved the aliases of queued mail, and would bounce it.
-	waiting, err := mailserver.Queue(c, m.Root)
-	if err != nil {
+	if err := m.checkNothingWaits(c, a.Name); err != nil {
 		return err
-	}
-	if slices.ContainsFunc(waiting, func(w mailserver.Waiting) bool { return mail.Base(w.To) == a.Name }) {
-		return fault.Hint(fault.New(fault.Busy, "mail for %s is waiting to be delivered", a.Name), "iwx-mail queue shows why; try again once it has been delivered")
 	}
 	var finish func() error
 	err = m.Store.RenameMailAccount(c, a.Name, name, c.Now(), func() (err error) {
@@ -59,4 +54,18 @@ func (v *renameVerb) Run(c *cli.Context, m *mailboxes) error {
 	}
 	c.Notef("%s is now an alias for %s", a.Name, name)
 	return printSettings(c, &mail.Address{Name: name})
+}
+
+// checkNothingWaits fails if mail for an account is queued on the manager. Postfix has already resolved its aliases, and
+// would bounce it once the address is an alias itself.
+func (m *mailboxes) checkNothingWaits(c *cli.Context, account string) error {
+	waiting, err := mailserver.Queue(c, m.Root)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(waiting, func(w mailserver.Waiting) bool { return mail.Base(w.To) == account }) {
+		return fault.Hint(fault.New(fault.Busy, "mail for %s is waiting to be delivered", account),
+			"iwx-mail queue shows why; try again once it has been delivered")
+	}
+	return nil
 }

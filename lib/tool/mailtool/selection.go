@@ -2,6 +2,7 @@ package mailtool
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -18,8 +19,9 @@ import (
 // selection is how release and discard name queued messages.
 type selection struct {
 	askFlags
-	Spam   bool   `help:"Act on the spam that was held back from forwarding."`
-	Sender string `arg:"" optional:"" complete:"account" help:"An account, a site's domain, a deleted site's UID, or a message ID."`
+	Spam     bool   `help:"Act on the spam that was held back from forwarding."`
+	Customer string `placeholder:"USER" complete:"customer" help:"Act on the mail of all sites and mailboxes of this customer."`
+	Sender   string `arg:"" optional:"" complete:"account" help:"An account, a site's domain, a deleted site's UID, or a message ID."`
 }
 
 var (
@@ -29,44 +31,78 @@ var (
 
 const listHint = "iwx-mail queue -o id,owner,reason"
 
-// find returns the selector for mailserver.Act, and the messages that it means now, once for each recipient.
-func (s *selection) find(c *cli.Context, m *mailboxes) (selector string, messages []mailserver.Waiting, err error) {
+// A batch is a selector for mailserver.Act, and the messages that it means now, once for each recipient. Each server gets
+// one selector at a time, since those of an earlier version understand no more.
+type batch struct {
+	selector string
+	messages []mailserver.Waiting
+}
+
+// find returns the batches that the arguments name. There is at least one, which may be empty.
+func (s *selection) find(c *cli.Context, m *mailboxes) ([]batch, error) {
 	selector, deleted, err := s.parse(c, m)
 	if err != nil {
-		return "", nil, err
+		return nil, err
 	}
 	answers, _, err := ask[mailserver.Waiting](c, m, weblog.Request{Mail: mailserver.Queued}, s.Within) // act names the silent servers.
 	if err != nil {
-		return "", nil, err
+		return nil, err
 	}
+	owners, err := m.Store.Owners(c)
+	if err != nil {
+		return nil, err
+	}
+	named := batch{selector: selector}
+	others := map[string][]mailserver.Waiting{} // by the name under which a mailbox has sent them
 	for _, answer := range answers {
-		if answer.is.Matches(selector) {
-			messages = append(messages, answer.is)
+		w := answer.is
+		name := w.Origin().Name(m.directory)
+		ofCustomer := s.Customer != "" && owners.Of(mail.Domain(name)).User == s.Customer
+		switch {
+		case w.Matches(selector):
+			named.messages = append(named.messages, w)
+		case strings.Contains(name, "@") && (name == selector || ofCustomer):
+			others[w.Owner] = append(others[w.Owner], w)
 		}
 	}
+	batches := []batch{m.narrow(named, deleted)}
+	for _, owner := range slices.Sorted(maps.Keys(others)) {
+		batches = append(batches, batch{owner, others[owner]})
+	}
+	return batches, nil
+}
 
-	// A UID may have passed from a deleted site to a present one. Each name then means the mail of only one of them.
-	present := m.directory.SiteOf(selector)
+// narrow is for a UID that has passed from a deleted site to a present one. Each name then means the mail of only one
+// of them.
+func (m *mailboxes) narrow(all batch, deleted bool) batch {
+	present := m.directory.SiteOf(all.selector)
 	if present == nil || present.Since == 0 {
-		return selector, messages, nil
+		return all
 	}
-	narrow := mailserver.SubmittedSince(selector, present.Since)
+	selector := mailserver.SubmittedSince(all.selector, present.Since)
 	if deleted {
-		narrow = mailserver.SubmittedBefore(selector, present.Since)
+		selector = mailserver.SubmittedBefore(all.selector, present.Since)
 	}
-	named := lists.Filter(messages, func(w mailserver.Waiting) bool { return w.Matches(narrow) })
-	if len(named) == len(messages) { // Nodes of an earlier version understand only the plain UID.
-		return selector, messages, nil
+	named := lists.Filter(all.messages, func(w mailserver.Waiting) bool { return w.Matches(selector) })
+	if len(named) == len(all.messages) { // Nodes of an earlier version understand only the plain UID.
+		return all
 	}
-	return narrow, named, nil
+	return batch{selector, named}
 }
 
 // parse returns the selector that the arguments name, and whether that is the UID of a deleted site. An account may have
-// been deleted too.
+// been deleted too. For a customer, it is the selector of the sites.
 func (s *selection) parse(c *cli.Context, m *mailboxes) (selector string, deleted bool, err error) {
+	given := lists.Filter([]bool{s.Spam, s.Sender != "", s.Customer != ""}, func(is bool) bool { return is })
 	switch {
-	case s.Spam == (s.Sender != ""):
-		return "", false, fault.Hint(fault.New(fault.Usage, "expected either an account, a site or a message ID, or --spam"), listHint)
+	case len(given) != 1:
+		return "", false, fault.Hint(fault.New(fault.Usage, "expected either an account, a site or a message ID, or --spam or --customer"), listHint)
+	case s.Customer != "":
+		names := m.directory.Senders[s.Customer]
+		if names == nil {
+			return "", false, fault.Hint(fault.New(fault.Failed, "there is no customer %.80q", s.Customer), "iwx-account list")
+		}
+		return m.siteSelector(c, names[0])
 	case s.Spam:
 		return mailserver.Spam, false, nil
 	case strings.Contains(s.Sender, "@"):
@@ -77,7 +113,12 @@ func (s *selection) parse(c *cli.Context, m *mailboxes) (selector string, delete
 	case userID().MatchString(s.Sender):
 		return s.Sender, true, nil
 	}
-	domain, _ := site.ParseDomain(s.Sender)
+	return m.siteSelector(c, s.Sender)
+}
+
+// siteSelector is parse for the domain of a site.
+func (m *mailboxes) siteSelector(c *cli.Context, name string) (selector string, deleted bool, err error) {
+	domain, _ := site.ParseDomain(name)
 	owns := func(s mail.Site) bool { return s.Domain == domain || slices.Contains(s.Others, domain) }
 	if present := lists.Find(m.directory.Sites, owns); present != nil {
 		return fmt.Sprint(present.UID), false, nil
@@ -87,7 +128,7 @@ func (s *selection) parse(c *cli.Context, m *mailboxes) (selector string, delete
 		return "", false, err
 	}
 	if former == nil {
-		return "", false, fault.Hint(fault.New(fault.Failed, "%.80q is not an account, a site or a message ID", s.Sender), listHint)
+		return "", false, fault.Hint(fault.New(fault.Failed, "%.80q is not an account, a site or a message ID", name), listHint)
 	}
 	return fmt.Sprint(former.UID), true, nil
 }

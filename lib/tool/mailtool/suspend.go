@@ -1,11 +1,10 @@
 package mailtool
 
 import (
-	"errors"
-
 	"iwx/lib/cli"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
+	mailops "iwx/lib/ops/mail"
 	"iwx/lib/sys/human"
 )
 
@@ -27,10 +26,10 @@ func (v *suspendVerb) Run(c *cli.Context, m *mailboxes) error {
 	if away, _ := mailserver.ReadVacation(m.Root, a.Name, c.Now()); away || len(a.Forward) > 0 {
 		m.warnIfSuspended(c, a, "it neither forwards nor replies")
 	}
-	held, err := mailserver.Act(c, m.Root, mailserver.HoldQueued, a.Name)
+	err = mailserver.Kick(c, m.Root, a.Name)
 	m.noteRedirects(c, a.Name)
-	noteHeld(c, a.Name, held)
-	return errors.Join(err, mailserver.Kick(c, m.Root, a.Name))
+	mailops.HoldQueued(c, m.Server, mailops.Senders{Mailboxes: []string{a.Name}})
+	return err
 }
 
 // warnIfSuspended says what a suspension keeps from working, and how else to lock out someone who has left.
@@ -41,13 +40,6 @@ func (m *mailboxes) warnIfSuspended(c *cli.Context, a *mail.Address, effect stri
 		c.Warnf("%s is suspended, so %s", a.Name, effect)
 		c.Hint("to lock out only its user: iwx-mail password " + a.Name + ", then iwx-mail resume " + a.Name)
 		c.Hint("to make it an alias: iwx-mail alias add --replace " + a.Name + " TARGET")
-	}
-}
-
-func noteHeld(c *cli.Context, account string, held mailserver.Count) {
-	if held.Messages > 0 {
-		c.Notef("%s has %s in the queue", account, human.Count(held.Messages, "message", "messages"))
-		c.Hint("iwx-mail queue, then iwx-mail discard " + account + " or iwx-mail release " + account)
 	}
 }
 
@@ -78,8 +70,7 @@ func (v *resumeVerb) Run(c *cli.Context, m *mailboxes) error {
 	if user := m.directory.SuspendedUsers[mail.Domain(a.Name)]; user != "" {
 		c.Warnf("%s stays suspended until its customer is resumed: iwx-account resume %s", a.Name, user)
 	}
-	held, err := mailserver.Act(c, m.Root, mailserver.CountQueued, a.Name)
 	m.noteRedirects(c, a.Name)
-	noteHeld(c, a.Name, held)
-	return err
+	mailops.NoteHeld(c, m.Server, mailops.Senders{Mailboxes: []string{a.Name}})
+	return nil
 }

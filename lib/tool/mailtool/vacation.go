@@ -46,7 +46,7 @@ func (v *vacationVerb) Run(c *cli.Context, m *mailboxes) error {
 			return fault.Hint(fault.New(fault.Usage, "the reply is empty"), "to stop replying: iwx-mail vacation %s --delete", a.Name)
 		}
 		if m.warnIfSuspended(c, a, "no reply is sent"); a.Discard {
-			c.Warnf("%s discards its mail, so no reply is sent until: iwx-mail edit %[1]s --incoming keep", a.Name)
+			warnNoReply(c, a.Name)
 		}
 	}
 	if err := mailserver.SetVacation(c, m.Root, a.Name, text, v.Until); err != nil {
@@ -59,4 +59,15 @@ func (v *vacationVerb) Run(c *cli.Context, m *mailboxes) error {
 		c.Notef("note: the account's own filter still has a vacation reply")
 	}
 	return nil
+}
+
+// warnNoReply is for an account that has a vacation reply and discards its mail.
+func warnNoReply(c *cli.Context, account string) {
+	c.Warnf("%s discards its mail, so no reply is sent until: iwx-mail edit %[1]s --incoming keep", account)
+}
+
+// hasVacation reports whether an account has a vacation reply, from the administrator or in its own filter.
+func (m *mailboxes) hasVacation(c *cli.Context, account string) bool {
+	on, _ := mailserver.ReadVacation(m.Root, account, c.Now())
+	return on || mailserver.ReadUserFilter(m.Root, account).Vacation
 }

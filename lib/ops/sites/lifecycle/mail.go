@@ -34,10 +34,12 @@ func queueSteps(ctx context.Context, server *local.Server, senders mailops.Sende
 
 // reviewMail holds the queued mail of an account that has been suspended, or names what a resumed one still has on hold.
 func (a *Account) reviewMail(ctx context.Context, server *local.Server, suspended bool) {
+	senders := mailSenders(a.Rows, a.Holdings)
+	senders.Customer = a.User
 	if suspended {
-		mailops.HoldQueued(ctx, server, mailSenders(a.Rows, a.Holdings))
+		mailops.HoldQueued(ctx, server, senders)
 	} else {
-		mailops.NoteHeld(ctx, server, mailSenders(a.Rows, a.Holdings))
+		mailops.NoteHeld(ctx, server, senders)
 	}
 }
 
