@@ -114,6 +114,9 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err != nil {
 		return err
 	}
+	if err := s.holdForAliases(ctx, a.Root, d); err != nil {
+		return err
+	}
 	routes := s.routes()
 	if err := s.writeData(ctx, d); err != nil {
 		return err

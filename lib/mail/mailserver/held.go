@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"iwx/lib/mail"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
@@ -143,14 +144,56 @@ func (p Places) hold(ctx context.Context) (count int, err error) {
 		return strings.Count(list, "\n"), nil
 	}
 	waiting, err := p.waiting(ctx)
-	if err != nil || waiting == "" {
+	if err != nil {
 		return strings.Count(list, "\n"), err
 	}
-	list += waiting
-	if err := atomicfile.Write(p.held(), []byte(list), 0o600); err != nil { // first: after a crash, all of them go on
-		return 0, err
+	return strings.Count(list+waiting, "\n"), p.holdUntilResume(ctx, waiting)
+}
+
+// holdUntilResume puts messages on hold, and adds them to those that resume requeues. ids has a line for each.
+func (p Places) holdUntilResume(ctx context.Context, ids string) error {
+	if ids == "" {
+		return nil
 	}
-	return strings.Count(list, "\n"), p.postsuper(ctx, waiting, "-h", "-")
+	list, err := atomicfile.ReadText(p.held())
+	if err != nil {
+		return err
+	}
+	if err := atomicfile.Write(p.held(), []byte(list+ids), 0o600); err != nil { // first: after a crash, all of them go on
+		return err
+	}
+	return p.postsuper(ctx, ids, "-h", "-")
+}
+
+// holdForAliases holds the messages that wait for the aliases and forwards of a domain whose mail is about to be delivered
+// here. Postfix expands those only when it queues a message, so it would look for a mailbox of that name, and bounce it.
+func (s *server) holdForAliases(ctx context.Context, root string, d *mail.Directory) error {
+	if !s.spec.HasMailboxes || !s.isOurs() {
+		return nil
+	}
+	book := newAddressBook(d)
+	arriving := map[string]bool{}
+	for _, domain := range d.Domains {
+		arriving[domain] = true
+	}
+	for _, line := range readLines(s.Table("domains")) {
+		domain, _, _ := strings.Cut(line, " ")
+		delete(arriving, domain)
+	}
+	if len(arriving) == 0 {
+		return nil
+	}
+	queue, _ := Queue(ctx, root) // If Postfix is broken, the new settings may be what repairs it.
+	var ids []string
+	for _, w := range queue {
+		recipient := mail.Base(strings.ToLower(w.To))
+		address := book.addresses[recipient]
+		isPlainMailbox := address != nil && len(address.Targets()) == 0
+		if arriving[mail.Domain(recipient)] && !isPlainMailbox && !w.Held {
+			ids = append(ids, w.ID+"\n")
+		}
+	}
+	return s.holdUntilResume(ctx, strings.Join(slices.Compact(ids), ""))
 }
 
 // waiting returns the numbers of the messages that Postfix is to deliver, a line each. They are the names of their files.
@@ -175,6 +218,8 @@ func (p Places) resume(ctx context.Context) error {
 	if err := p.postsuper(ctx, list, "-r", "-"); err != nil {
 		return err
 	}
+	// Without this, pickup(8) finds them within a minute.
+	_, _ = command.Output(ctx, "postkick", "-c", p.Postfix, "public", "pickup", "W")
 	return atomicfile.Remove(p.held())
 }
 
