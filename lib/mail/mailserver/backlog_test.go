@@ -126,6 +126,53 @@ func TestRefusedSenders(t *testing.T) {
 	}
 }
 
+// TestCodesAtSmartHost: each word is a message of one sender, with its result and the recipient's domain. In the second
+// round, another sender's mail is accepted in between.
+func TestCodesAtSmartHost(t *testing.T) {
+	const program = "postfix/smart-host/smtp"
+	const format = "Jan  3 10:00:00 mgr " + program + "[1]: %s: to=<%[1]s@%c.example>, relay=relay.example[192.0.2.1]:587, dsn=%s"
+	results := map[byte]string{
+		'+': "2.0.0, status=sent (250 2.0.0 Ok)",
+		'0': "5.0.0, status=bounced (host said: 550 relay not permitted (in reply to RCPT TO command))",
+		's': "5.1.0, status=bounced (host said: 550 5.1.0 unknown sender (in reply to RCPT TO command))",
+		'?': "5.1.1, status=bounced (host said: 550 5.1.1 no such user (in reply to RCPT TO command))",
+		'L': "5.3.4, status=bounced (message size 30000000 exceeds size limit 26214400 of server relay.example[192.0.2.1])",
+	}
+	judge := func(history string, withOthers bool) Backlog {
+		b := Backlog{Senders: map[string]string{}}
+		var list []handoff
+		add := func(sender, word string) {
+			id := fmt.Sprint("A", len(b.Senders))
+			b.Senders[id] = sender
+			if o, found := readHandoff(fmt.Sprintf(format, id, word[1], results[word[0]]), program, true, time.Now()); found {
+				list = append(list, o)
+			}
+		}
+		for word := range strings.FieldsSeq(history) {
+			add("one.example", word)
+			if withOthers {
+				add("other.example", "+z")
+			}
+		}
+		b.judge(list, true)
+		return b
+	}
+	for history, want := range map[string]bool{
+		"0a 0b 0a": true, "sa sb sc": true, "+a 0a 0b 0c": true,
+		"0a 0b": false, "0a 0a 0a 0a 0a 0a": false, "0a 0b +a 0c 0c": false, "?a ?b ?c ?d ?e ?f": false,
+	} {
+		for _, withOthers := range []bool{false, true} {
+			b := judge(history, withOthers)
+			if (b.Refused.Size > 0) != want || len(b.Rejected) > 0 {
+				t.Errorf("%s, with others: %t: got %+v and %+v, want an alert: %t", history, withOthers, b.Refused, b.Rejected, want)
+			}
+		}
+	}
+	if b := judge("La La La", true); b.Refused.Size > 0 {
+		t.Errorf("three attempts to send a large message: %+v", b.Refused)
+	}
+}
+
 // TestMistypedDomain: late mail for one domain that never answers is no alert, unless there is much of it.
 func TestMistypedDomain(t *testing.T) {
 	const silent = "connect to gmial.example[192.0.2.1]:25: Connection timed out"

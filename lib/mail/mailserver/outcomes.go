@@ -18,6 +18,7 @@ import (
 type handoff struct {
 	Delivery
 	provider string // the domain of the server that has replied, or with a smart host that of the recipient
+	code     string // RFC 3463
 }
 
 var (
@@ -34,16 +35,37 @@ const (
 	afterData      = "DATA command)"
 )
 
-// blamesRecipient reports whether a failure is about one recipient, and so says nothing about the cluster's standing.
-func blamesRecipient(code, reason string) bool {
-	class, detail, _ := strings.Cut(code, ".")
-	switch detail {
-	case "1.1", "1.2", "1.3", "1.6", "1.10", "2.1", "2.2": // the address or its mailbox
-		return true
-	case "1.7", "1.8": // the sender's address, which many servers refuse only once they have a recipient
+// blamesAddress reports whether the code of a failure is about the recipient's address or mailbox, and so says nothing
+// about the cluster's standing.
+func (o handoff) blamesAddress() bool {
+	_, detail, _ := strings.Cut(o.code, ".")
+	return o.State != "sent" && slices.Contains([]string{"1.1", "1.2", "1.3", "1.6", "1.10", "2.1", "2.2"}, detail)
+}
+
+// isVague reports whether a recipient was refused with a code that does not say who is to blame.
+func (o handoff) isVague() bool {
+	if o.code == "5.1.7" || o.code == "5.1.8" { // the sender's address, which many servers refuse only once they have a recipient
 		return false
 	}
-	return class == "5" && strings.HasSuffix(reason, afterRecipient) && !strings.HasPrefix(detail, "7.")
+	return strings.HasPrefix(o.code, "5.") && !strings.HasPrefix(o.code, "5.7.") && strings.HasSuffix(o.Reason, afterRecipient)
+}
+
+// withoutTypos removes the vague refusals from a smart host's outcomes, unless those since it last accepted a message are
+// about several domains. That is how Exim refuses to relay, whereas few smart hosts know which addresses exist.
+func withoutTypos(list []handoff) []handoff {
+	domains := map[string]bool{}
+	for _, o := range slices.Backward(list) {
+		if o.State == "sent" {
+			break
+		}
+		if o.isVague() {
+			domains[strings.ToLower(mail.Domain(o.To))] = true
+		}
+	}
+	if len(domains) > 1 {
+		return list
+	}
+	return lists.Filter(list, func(o handoff) bool { return !o.isVague() })
 }
 
 // providerOf returns the name of a mail server without its first label. That groups the servers of a provider, and so the
@@ -94,10 +116,11 @@ func readHandoff(text, program string, relayed bool, now time.Time) (o handoff, 
 	if status == nil || code == nil {
 		return o, false
 	}
-	if status[3] != "sent" && blamesRecipient(code[1], status[4]) {
+	o.Delivery = Delivery{At: logTime(line[1], now), ID: line[4], To: status[1], State: status[3], Reason: status[4]}
+	o.code = code[1]
+	if o.blamesAddress() {
 		return o, false
 	}
-	o.Delivery = Delivery{At: logTime(line[1], now), ID: line[4], To: status[1], State: status[3], Reason: status[4]}
 	server := logRelay().FindStringSubmatch(text)
 	switch {
 	case server == nil: // No server was reached.
@@ -145,6 +168,7 @@ func failures(list []handoff) (pile Pile, mostly bool) {
 // refusals returns the failures among the outcomes at a smart host if it is failing: it refuses most mail, or the last
 // attempt ended before it could judge the message.
 func refusals(list []handoff) Pile {
+	list = withoutTypos(list)
 	if len(list) == 0 {
 		return Pile{}
 	}
@@ -159,6 +183,7 @@ func refusals(list []handoff) Pile {
 
 // rejections returns the bounces at each provider that rejects most messages.
 func rejections(list []handoff) map[string]Pile {
+	list = lists.Filter(list, func(o handoff) bool { return !o.isVague() })
 	return mostlyBounced(list, minRejected, func(o handoff) string { return o.provider })
 }
 
@@ -176,7 +201,7 @@ func mostlyBounced(list []handoff, least int, groupOf func(handoff) string) map[
 	}
 	piles := map[string]Pile{}
 	for group, own := range groups {
-		pile, mostly := failures(own)
+		pile, mostly := failures(withoutTypos(own))
 		if mostly && pile.Size >= least {
 			piles[group] = pile
 		}
@@ -237,7 +262,9 @@ func (b *Backlog) judge(list []handoff, relayed bool) {
 	if relayed {
 		b.Refused = refusals(list)
 	}
-	refused := mostlyBounced(list, minRefused, func(o handoff) string { return b.Senders[o.ID] })
+	const tooLarge = "5.3.4" // A user who tries that a few times can still send other mail.
+	fitting := lists.Filter(list, func(o handoff) bool { return o.code != tooLarge })
+	refused := mostlyBounced(fitting, minRefused, func(o handoff) string { return b.Senders[o.ID] })
 	others := lists.Filter(list, func(o handoff) bool { return refused[b.Senders[o.ID]].Size == 0 })
 	accepted := slices.ContainsFunc(others[max(0, len(others)-recent):], func(o handoff) bool { return o.State == "sent" })
 	if b.Refused.Size > 0 && (len(refused) == 0 || !accepted || refusals(others).Size > 0) {
