@@ -79,3 +79,15 @@ func TestCertifiedNodes(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+// TestOtherMailAddresses: the manager accepts mail at all its addresses, unless it leaves some to HAProxy.
+func TestOtherMailAddresses(t *testing.T) {
+	present := []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("fe80::1"), netip.MustParseAddr("198.51.100.7")}
+	for engine, want := range map[string]string{"ipvs": "[192.0.2.1 198.51.100.7]", "haproxy": "[192.0.2.1]"} {
+		c := &Cluster{Identity: &cluster.Identity{Manager: netip.MustParseAddrPort("192.0.2.1:2480")}, Mail: Mail{Revision: "r1"}}
+		c.Balancing.Engine, c.Balancing.VIPs = engine, make([]lb.VIP, 1)
+		if got := fmt.Sprint(c.OtherMailAddresses(present)); got != want {
+			t.Errorf("%s: got %s, want %s", engine, got, want)
+		}
+	}
+}

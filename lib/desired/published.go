@@ -67,6 +67,16 @@ func (c *Cluster) MailAddresses() (list []netip.Addr) {
 	return list
 }
 
+// OtherMailAddresses returns where else the manager accepts mail, although the cluster's zones do not say so. present are
+// the addresses of its interfaces.
+func (c *Cluster) OtherMailAddresses(present []netip.Addr) []netip.Addr {
+	list := []netip.Addr{c.Identity.Manager.Addr()}
+	if !c.restrictsMail() {
+		list = append(list, lists.Filter(present, netip.Addr.IsGlobalUnicast)...)
+	}
+	return list
+}
+
 func publicAddresses(entrances []entrance) (list []netip.Addr) {
 	for _, e := range entrances {
 		list = lists.AppendNew(list, e.public)

@@ -123,7 +123,8 @@ func (r *Routing) Disagreement() (detail, hint string) {
 	case len(r.Last.Hosts) == 0:
 		return record + " says that it accepts no mail" + kept, hint + "to receive its mail here: " + add + " --local-mx"
 	case r.Filtered:
-		return record + " points to " + hosts + " instead of its filter" + kept, hint + "if that is its filter now: " + add + " --mx HOST"
+		return record + " points to " + hosts + " instead of its filter (" + strings.Join(r.FilterHosts, ", ") + ")" + kept,
+			hint + "if that is its filter now: " + add + " --mx HOST"
 	}
 	return record + " points elsewhere, to " + hosts + kept,
 		hint + "if that is a filter: " + add + " --filter-from RANGE\nto move them here: point the MX record to " + Host(r.Domain)

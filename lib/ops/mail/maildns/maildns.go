@@ -79,6 +79,8 @@ func NewFinder(server *local.Server, cluster *desired.Cluster, domains []string)
 		Public: public, Limit: 20 * time.Second, resolver: public,
 		own: slices.Concat(values.Mail, cluster.MailAddresses()), absent: values.Managers.Absent, domains: slices.Clone(domains),
 	}
+	present, _ := host.Addresses() // Without them, those that the cluster has recorded still count.
+	f.own = append(f.own, cluster.OtherMailAddresses(lists.Map(present, host.Address.Addr))...)
 	f.behindNAT = slices.ContainsFunc(values.Mail, func(addr netip.Addr) bool { return addr.IsGlobalUnicast() && !host.IsPublic(addr) })
 	public.Inside = map[netip.Addr]netip.Addr{}
 	for _, s := range cluster.Servers() {
