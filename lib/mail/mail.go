@@ -25,7 +25,7 @@ type Address struct {
 	Hourly    int    `json:"hourly,omitempty"`    // recipients per hour; 0: the cluster's default, -1: unlimited
 
 	// Created is when the account got an empty mailbox or its present name; zero if that is not known. Older
-	// mail under this name belonged to someone else.
+	// mail under this name belonged to someone else. An alias has it only if a rename has left it; see Successor.
 	Created time.Time `json:"created,omitzero"`
 
 	// Forward lists addresses that get a copy of the account's mail. Unlike the targets of an alias, they cannot send
@@ -148,11 +148,11 @@ func (d *Directory) Find(name string) *Address {
 	return &d.Addresses[i]
 }
 
-// Successor returns the present name of an account that has sent mail under this one. Renaming an account leaves an
-// alias for it alone, and so does replacing it with an alias for another. Any other name is returned as it is.
+// Successor returns the present name of an account that has sent mail under this one, by the alias that renaming it has
+// left. Any other name is returned as it is.
 func (d *Directory) Successor(name string) string {
 	alias := d.Find(name)
-	if alias == nil || len(alias.To) != 1 {
+	if alias == nil || len(alias.To) != 1 || alias.Created.IsZero() {
 		return name
 	}
 	account := d.Find(alias.To[0])

@@ -425,7 +425,7 @@ func (s *Store) RenameMailAccount(ctx context.Context, from, to string, now time
 				return err
 			}
 		}
-		if err := t.putMailAddress(from, &mail.Address{Name: from, To: []string{to}}); err != nil {
+		if err := t.putMailAddress(from, &mail.Address{Name: from, To: []string{to}, Created: now.UTC()}); err != nil {
 			return err
 		}
 		if err := t.checkMailLimit(); err != nil {

@@ -37,7 +37,7 @@ func NewSearch(d *mail.Directory, name string) *Search {
 		if !s.Sources[a.Name] && s.Sources["@"+mail.Domain(a.Name)] {
 			s.Sources[a.Name] = false
 		}
-		if a.Name != name && d.Successor(a.Name) == name {
+		if slices.Equal(a.To, []string{name}) {
 			s.Former = append(s.Former, a.Name)
 		}
 	}

@@ -225,6 +225,7 @@ func MasterCF(p Places, s *Spec, kind string, srs, filter bool) map[string]strin
 		checks = "regexp:" + p.Table("spam")
 	}
 	entries[listener+"/inet"] = listener + " inet n - n - - smtpd -o syslog_name=postfix/forward -o cleanup_service_name=iwx-forward -o smtpd_tls_security_level=none" +
+		" -o mail_name=" + secondPassName +
 		" -o smtpd_milters=" + milters + " -o content_filter= -o message_size_limit=0 -o local_header_rewrite_clients=" +
 		" -o smtpd_client_restrictions= -o smtpd_helo_restrictions= -o smtpd_sender_restrictions= -o smtpd_recipient_restrictions="
 	entries["iwx-forward/unix"] = "iwx-forward unix n - n - 0 cleanup -o virtual_alias_maps=regexp:" + p.Table("forwarded") + " -o message_size_limit=0 -o header_checks=" + checks +
@@ -262,6 +263,9 @@ func submissionEntries(s *Spec) map[string]string {
 
 // submissionName marks the Received lines that have a mail client's address and login, which recipients do not get.
 const submissionName = "Postfix/iwx"
+
+// secondPassName marks the Received lines of the second pass, which a site could imitate by its HELO name alone.
+const secondPassName = "Postfix/" + secondPass
 
 // userService is the service that identifies the sender of a message; see smtp-user.sh.
 const userService = "iwx-user"

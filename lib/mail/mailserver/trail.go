@@ -50,6 +50,8 @@ var (
 	receivedFromAccount = input.Pattern(`^from \S+ \([^()]*\).*?\t\(Authenticated sender: (\S+)\)\tby `)
 	receivedFromClient  = input.Pattern(`^from \S+ \(\S+ \[(?:IPv6:)?([^\]]*)\]\S*\)`)
 	receivedFromAlias   = input.Pattern(`^by \S+ \([^()]*\)\tid `) // local(8) has forwarded it
+
+	receivedInSecondPass = input.Pattern(`^from \S+ \([^()]*\)\tby \S+ \(` + secondPassName + `\)`)
 )
 
 // read returns the arrivals of a message, and the Received line that names its submitter. Each arrival adds its lines at
@@ -85,7 +87,8 @@ func (r *trailReader) read(file *queueFile) (trail []arrival, received string) {
 			break
 		}
 		verdict, vouched = "", vouched || verdict != ""
-		if receivedFromAlias().MatchString(value) {
+		// A former manager passes on its queue as a node, so these steps can also follow that hop.
+		if receivedFromAlias().MatchString(value) || receivedInSecondPass().MatchString(value) {
 			continue
 		}
 		// A site can connect to another server from the address of its own, so only the manager's clients count.

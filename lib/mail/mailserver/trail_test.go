@@ -34,6 +34,7 @@ func TestOwner(t *testing.T) {
 		"stranger": "Received: from x (unknown [203.0.113.5])\n\tby web1 (Postfix)",
 		"ann":      "Received: from x (unknown [203.0.113.5])\n\t(Authenticated sender: Ann@example.org)\n\tby web1 (Postfix)",
 		"again":    "Received: from forward.iwx.invalid (unknown [127.0.0.1])\n\tby mgr (Postfix)",
+		"second":   "Received: from forward.iwx.invalid (unknown [127.0.0.1])\n\tby mgr (" + secondPassName + ") with ESMTP",
 		"alias":    "Received: by mgr (Postfix)\n\tid 4B2; Sat, 02 Jan 2027 12:00:00 +0000\nDelivered-To: info=example.org@localhost",
 		"requeued": "Received: by mgr (Postfix, from userid 107)\n\tid 4B3",
 		"site":     "Received: by web1 (Postfix, from userid 20000)\n\tid 4B1",
@@ -55,6 +56,11 @@ func TestOwner(t *testing.T) {
 		"deferred alias again again site":               "20000",
 		"deferred alias again node site":                "20000",
 		"deferred again requeued alias again node site": "20000",
+		"deferred node alias second by-site again site": "20000",
+		"deferred node second by-joe dovecot":           "joe@example.org",
+		"deferred node alias second stranger by-joe":    "",
+		"deferred node stranger second by-joe ann":      "",
+		"deferred by-none node second by-joe ann":       "",
 		"deferred stranger site":                        "",
 		"deferred node stranger ann":                    "",
 		"deferred node node ann":                        "",
@@ -90,12 +96,13 @@ func TestOwner(t *testing.T) {
 
 func TestOwnerAfterRename(t *testing.T) {
 	d := &mail.Directory{Addresses: []mail.Address{
+		{Name: "left@example.org", To: []string{"new@example.org"}},
 		{Name: "new@example.org"},
-		{Name: "old@example.org", To: []string{"new@example.org"}},
+		{Name: "old@example.org", To: []string{"new@example.org"}, Created: time.Unix(1e9, 0)},
 		{Name: "out@example.org", To: []string{"new@elsewhere.example"}},
 		{Name: "team@example.org", To: []string{"new@example.org", "old@example.org"}},
 	}}
-	for owner, want := range map[string]string{"new": "new", "old": "new", "out": "out", "team": "team", "gone": "gone"} {
+	for owner, want := range map[string]string{"new": "new", "old": "new", "left": "left", "out": "out", "team": "team", "gone": "gone"} {
 		if got := (Origin{Owner: owner + "@example.org"}).Name(d); got != want+"@example.org" {
 			t.Errorf("%s: got %s, want %s", owner, got, want)
 		}

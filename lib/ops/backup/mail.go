@@ -63,7 +63,7 @@ func (r *Recovery) mailAt(top string, depth int, address, folder, into string) e
 	// An account that was created after the snapshot may be somebody else's now.
 	isNewer := map[string]bool{}
 	for _, a := range directory.Addresses {
-		if a.Created.After(found.Time) {
+		if !a.IsAlias() && a.Created.After(found.Time) {
 			isNewer[mailserver.Mailbox(a.Name)], isNewer[realPath(r.Server, mailserver.Mailbox(a.Name))] = true, true
 		}
 	}

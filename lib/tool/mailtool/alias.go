@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/mail"
@@ -167,8 +168,12 @@ func (m *mailboxes) changeAlias(c *cli.Context, name string, added, removed []st
 		} else if !alias.IsAlias() {
 			return nil, fault.New(fault.Busy, "%s became an account in the meantime", name)
 		}
-		if alias.To = changeTargets(alias.To, added, removed); len(alias.To) == 0 {
+		targets := changeTargets(alias.To, added, removed)
+		if len(targets) == 0 {
 			return nil, nil
+		}
+		if !slices.Equal(targets, alias.To) {
+			alias.To, alias.Created = targets, time.Time{} // It no longer stands for an account that was renamed.
 		}
 		return alias, nil
 	})
