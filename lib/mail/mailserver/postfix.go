@@ -207,9 +207,11 @@ func MasterCF(p Places, s *Spec, kind string, srs, filter bool) map[string]strin
 	entries["pickup/unix"] = "pickup unix n - n 60 1 pickup -o cleanup_service_name=iwx-cleanup -o content_filter=iwx:[" + at + "]:587 -o receive_override_options=no_milters"
 	entries["iwx-cleanup/unix"] = "iwx-cleanup unix n - n - 0 cleanup -o virtual_alias_maps=" + noCopies + quoteNames
 	hop := " unix - - n - - smtp -o syslog_name=" + ownHop + " -o smtp_bind_address=" + at +
-		" -o smtp_tls_security_level=may -o smtp_tls_wrappermode=no -o smtp_generic_maps= -o smtp_header_checks=" + internalHop
-	entries["iwx/unix"] = "iwx" + hop
-	entries[secondPass+"/unix"] = secondPass + hop + " -o smtp_helo_name=" + forwardDomain
+		" -o smtp_tls_wrappermode=no -o smtp_generic_maps= -o smtp_header_checks=" + internalHop
+
+	// While the filter defers mail, port 587 also defers STARTTLS. It would refuse an attempt without TLS for good.
+	entries["iwx/unix"] = "iwx" + hop + " -o smtp_tls_security_level=encrypt"
+	entries[secondPass+"/unix"] = secondPass + hop + " -o smtp_tls_security_level=may -o smtp_helo_name=" + forwardDomain
 
 	// Without rspamd, the second pass has only what Postfix and postsrsd can do. With it, a forward waits rather than
 	// leave with a sender that fails SPF.
