@@ -22,7 +22,7 @@ func (r *run) watchAnswers() *answers.Watch {
 		return nil
 	case !r.DryRun:
 		return answers.WatchFiles(r.ctx, r.server, r.planned.Before...)
-	case r.op != reconcile.Clone || r.Publish || len(r.planned.Before) == 0:
+	case r.op != reconcile.Clone || r.Publish || r.keepsOrigin || len(r.planned.Before) == 0:
 		return nil
 	}
 	copied := r.planned.Before[0]
@@ -30,6 +30,22 @@ func (r *run) watchAnswers() *answers.Watch {
 		r.result.Items.Add("suspend", "site", copied.Domain, why+"; to keep the copy online anyway, add --publish")
 	}
 	return nil
+}
+
+// checkStaysProtected fails if a clone would open something in a site that is no copy. That site is probably live, so it is
+// better left as it is than suspended afterwards.
+func (r *run) checkStaysProtected() error {
+	if !r.keepsOrigin || r.Publish || len(r.planned.Before) == 0 {
+		return nil
+	}
+	live := r.planned.Before[0]
+	why := answers.Predict(r.ctx, r.server, live, r.original)
+	if why == "" {
+		return nil
+	}
+	return fault.Hint(fault.New(fault.Failed, "site %s: %s, so nothing is replaced", live.Domain, why),
+		"add the missing rule to the .htaccess of %s\n"+
+			"if visitors are meant to get it, repeat the command with --publish", r.original.Domain)
 }
 
 // compareAnswers warns of what a refresh has opened or broken. A copy in which it has opened something is suspended instead.

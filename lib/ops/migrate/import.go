@@ -276,7 +276,11 @@ func (r *run) execute() error {
 	}
 	defer x.Unlock()
 	var pages *answers.Watch
-	if err = r.plan(x); err == nil || r.DryRun {
+	err = r.plan(x)
+	if err == nil {
+		err = r.checkStaysProtected()
+	}
+	if err == nil || r.DryRun {
 		pages = r.watchAnswers()
 		err = errors.Join(err, x.Commit(&content{r, x.Editor}))
 	}

@@ -22,6 +22,7 @@ type Rule struct {
 	Pattern string // regular expression of the paths that it closes, "" if that depends on something else
 	Scope   string // likewise, of the paths that it may close
 	Section string // the <Files> or <Location> that narrows it, without the brackets
+	Hint    string // regular expression of paths from a RewriteCond of the rule, or ""
 	whole   bool   // it restricts access to its whole directory
 }
 
@@ -32,6 +33,11 @@ func (r Rule) CoversDirectory() bool { return r.whole }
 func (r Rule) AsksForPassword() bool {
 	words := strings.Fields(strings.ToLower(r.Text))
 	return r.Name == "require" && len(words) > 1 && slices.Contains([]string{"valid-user", "user", "group"}, words[1])
+}
+
+// AdmitsLocal reports whether a rule lets in all requests that come from the server itself.
+func (r Rule) AdmitsLocal() bool {
+	return slices.Equal(strings.Fields(strings.ToLower(r.Text)), []string{"require", "local"})
 }
 
 // MayApplyBelow reports whether a rule may close paths in a directory, which begins and ends with a slash.
@@ -97,7 +103,7 @@ func (r *Rule) InForce(vhost string) bool {
 // the paths that it denies, or "" if that depends on more than the path.
 func closingRules(dir string, list []directive) (rules []Rule) {
 	everything := "^" + regexp.QuoteMeta(strings.TrimSuffix(dir, "/")) + "/"
-	hasConditions := false // of the next RewriteRule
+	hasConditions, hint := false, "" // of the next RewriteRule
 	// With one of these, Require and Deny may let some clients pass.
 	admitsSome := len(directivesNamed(list, "allow", "satisfy", "auth_basic", "authtype")) > 0
 	for i := range list {
@@ -113,7 +119,7 @@ func closingRules(dir string, list []directive) (rules []Rule) {
 				pattern = ""
 			}
 		case "rewritecond":
-			hasConditions = true
+			hasConditions, hint = true, cmp.Or(d.pathCondition(), hint)
 			continue
 		case "rewriterule":
 			pattern = lists.Join(alternatives(d.firstArg(), dir), "|", func(one string) string { return rewritePattern(dir, one) })
@@ -148,7 +154,13 @@ func closingRules(dir string, list []directive) (rules []Rule) {
 		if closes {
 			rule := Rule{Text: d.text, Name: d.name, Line: d.line, Pattern: pattern, Scope: cmp.Or(pattern, scope, everything)}
 			rule.whole = d.name == "require" || d.name == "deny"
+			if d.name == "rewriterule" {
+				rule.Hint = hint
+			}
 			rules = append(rules, rule)
+		}
+		if d.name == "rewriterule" {
+			hint = ""
 		}
 		for _, r := range closingRules(dir, d.body) {
 			if sectionPattern != "" && sectionPattern != "?" && r.Scope == everything {
@@ -182,6 +194,15 @@ func (d *directive) forbids() bool {
 		return words == "engine off" || words == "engine 0"
 	}
 	return false
+}
+
+// pathCondition returns the pattern of a RewriteCond that the requested path has to match, or "".
+func (d *directive) pathCondition() string {
+	isAboutPath := slices.Contains([]string{"%{REQUEST_URI}", "%{REQUEST_FILENAME}"}, d.firstArg())
+	if !isAboutPath || len(d.args) < 2 || strings.HasPrefix(d.args[1], "!") || strings.HasPrefix(d.args[1], "-") {
+		return ""
+	}
+	return "(?i)" + d.args[1]
 }
 
 // hasFlag reports whether a RewriteRule has one of the flags.

@@ -123,6 +123,7 @@ func (w *Watch) Compare(ctx context.Context) Result {
 	}
 	w.sites = lists.Filter(w.sites, func(s *watched) bool { return s.after != nil })
 	for _, s := range w.sites {
+		s.targets = slices.DeleteFunc(s.targets, func(t *target) bool { return t.isStandIn(w.server.Root, s.after) })
 		s.targets = append(s.targets, newVariables(w.server.Root, s.before, s.after)...)
 	}
 	began := w.server.Now()
@@ -138,7 +139,7 @@ func Predict(ctx context.Context, server *local.Server, s, source *site.Site) st
 	w.sites[0].after = source
 	w.askAfter(ctx)
 	for _, t := range w.sites[0].targets {
-		if t.isOpened() {
+		if t.isOpened() && !t.isStandIn(server.Root, source) {
 			return fmt.Sprintf("%s is protected (status %d), but %s is not", t.was.asked, t.was.status, t.is.asked)
 		}
 	}
@@ -195,7 +196,7 @@ func (w *Watch) judge(ctx context.Context, began time.Time) (result Result) {
 			add(&result.Doubts, s.doubt())
 		}
 		if broken := s.broken(); broken != "" {
-			add(&result.Broken, broken+"; "+w.lastError(ctx, s.after, began))
+			add(&result.Broken, broken+"; "+w.lastError(ctx, s, began))
 		}
 	}
 	return result
@@ -220,8 +221,11 @@ func (s *watched) doubt() string {
 		if t.was.status == http.StatusUnauthorized && t.is.status/100 < 5 && t.is.status != 0 && t.is.status != http.StatusUnauthorized {
 			return fmt.Sprintf("%s no longer asks for a password, and answers with status %d", t.is.asked, t.is.status)
 		}
-		if t.kind == frontPage && !t.wasProtected() {
+		if (t.kind == frontPage || t.kind == valuableFile) && !t.wasProtected() {
 			continue
+		}
+		if t.admitsLocal && t.was.works() && s.mayLoseRules() {
+			return fmt.Sprintf("cannot check that %s is still protected: \"Require local\" has let this server in", t.was.asked)
 		}
 		if why := cmp.Or(s.obstacle, t.whyUnknown()); why != nil {
 			return fmt.Sprintf("cannot check that %s is still protected: %s", urlOf(s.after, t.newPath), fault.Message(why))
@@ -234,6 +238,12 @@ func (s *watched) doubt() string {
 		}
 	}
 	return ""
+}
+
+// mayLoseRules reports whether the change can replace the site's .htaccess files, or how they are read.
+func (s *watched) mayLoseRules() bool {
+	isEdit := s.undo != ""
+	return !isEdit || s.before.Htaccess != s.after.Htaccess || s.before.Docroot != s.after.Docroot || !s.after.ServesFiles()
 }
 
 // broken describes a front page that has stopped working, or returns "".
@@ -259,8 +269,14 @@ func (s *watched) broken() string {
 }
 
 // lastError describes the last error that a site has logged on this server since a time.
-func (w *Watch) lastError(ctx context.Context, s *site.Site, since time.Time) string {
-	line := weblog.LastError(ctx, w.server.Root, s, since)
+func (w *Watch) lastError(ctx context.Context, s *watched, since time.Time) string {
+	var denied []string // The web server logs the comparison's own requests for these.
+	for _, t := range s.targets[1:] {
+		if t.newPath != "/" && t.is.status == http.StatusForbidden {
+			denied = append(denied, t.newPath)
+		}
+	}
+	line := weblog.LastError(ctx, w.server.Root, s.after, since, denied)
 	if line == "" {
 		return "it has logged no error"
 	}

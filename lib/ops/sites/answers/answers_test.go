@@ -40,9 +40,22 @@ func TestTargets(t *testing.T) {
 		"jobs/.htaccess": "Deny from all\n", "jobs/send.php": "x", "jobs/.secret": "x",
 	})
 	got := pathsOf(findTargets(t.Context(), "", s, s))
-	want := []string{"/", "/jobs/", "/login.php", "/downloads/c.zip", "/downloads/a.png"} // The job is never run.
+	want := []string{"/", "/jobs/", "/login.php", "/downloads/c.zip"} // The job is never run.
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestTargetsOfRewriteRules(t *testing.T) {
+	s := siteWith(t, map[string]string{
+		".htaccess": "RewriteCond %{REQUEST_URI} ^/private/\nRewriteRule .* - [F]\n" +
+			"RewriteCond %{REQUEST_URI} login\\.php\nRewriteCond %{REMOTE_ADDR} !=192.0.2.1\nRewriteRule ^ - [F]\n" +
+			"RewriteCond %{REMOTE_ADDR} !=192.0.2.1\nRewriteRule ^cron\\.php - [F]\n",
+		"index.php": "x", "wp-login.php": "x", "cron.php": "x", "a.pdf": "x", "b.png": "x", "c.svg": "x", "private/offer.svg": "x",
+	})
+	got := pathsOf(findTargets(t.Context(), "", s, s))
+	if !slices.Contains(got, "/private/offer.svg") || !slices.Contains(got, "/wp-login.php") || slices.Contains(got, "/cron.php") {
+		t.Errorf("got %q", got)
 	}
 }
 
@@ -82,6 +95,9 @@ func TestOnlyProtectedURLsAreOpened(t *testing.T) {
 		{target{kind: deniedFile, was: reply{status: 500}, is: served}, false},             // The site was broken.
 		{target{kind: deniedFile, was: reply{status: 403}, is: reply{status: 200}}, false}, // The answer is not the file.
 		{target{kind: deniedFile, was: served, is: served}, false},
+		{target{kind: valuableFile, was: reply{status: 404}, is: served}, true},
+		{target{kind: valuableFile, was: reply{status: 421}, is: served}, false},
+		{target{kind: valuableFile, was: reply{asked: "http://a/", last: "https://a/", status: 404}, is: served}, false},
 	} {
 		if c.isOpened() != c.opened {
 			t.Errorf("%+v", c)

@@ -26,6 +26,7 @@ const (
 	maxDirectories = 20
 	maxFiles       = 20
 	filesPerRule   = 2
+	maxValuable    = 5               // files that no known rule denies
 	maxRules       = 200             // that are matched against files
 	maxCandidates  = 5000            // files that they are matched against
 	maxPattern     = 2000            // bytes of a rule's regular expression
@@ -36,11 +37,12 @@ const (
 type kind int
 
 const (
-	frontPage   kind = iota
-	guardedPage      // a directory with a password or an access rule, or a script with a password of its own
-	guardedFile      // a rule may deny it, depending on the request
-	deniedFile       // a rule denies it to everybody, or it has the variables of a program
-	newSecret        // it has the variables of a program from now on
+	frontPage    kind = iota
+	guardedPage       // a directory with a password or an access rule, or a script with a password of its own
+	guardedFile       // a rule may deny it, depending on the request
+	valuableFile      // such as a dump or a log, which a template or any rewrite rule may hide
+	deniedFile        // a rule denies it to everybody, or it has the variables of a program
+	newSecret         // it has the variables of a program from now on
 )
 
 // target is something that is requested before and after a change. Its URL differs if the document root moves.
@@ -48,6 +50,9 @@ type target struct {
 	kind             kind
 	oldPath, newPath string
 	was, is          reply
+
+	closed      bool // the rule of this directory denies it to everybody
+	admitsLocal bool // it lets in requests from the server itself, such as those of the comparison
 }
 
 func (t *target) isFile() bool { return t.kind >= guardedFile }
@@ -60,6 +65,10 @@ func (t *target) wasProtected() bool {
 		return true
 	case frontPage: // Status 403 usually means that it has no index file.
 		return t.was.status == http.StatusUnauthorized
+	case valuableFile:
+		// A site without a certificate may redirect to HTTPS, where another host answers.
+		isOwnAnswer := strings.HasPrefix(t.was.last, "https:") == strings.HasPrefix(t.was.asked, "https:")
+		return isOwnAnswer && slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound}, t.was.status)
 	case deniedFile:
 		return t.was.status != 0 && t.was.status < http.StatusInternalServerError && !t.was.served
 	}
@@ -164,6 +173,7 @@ func newVariables(root string, before, after *site.Site) (list []*target) {
 // search collects the targets of a site.
 type search struct {
 	old, new layout
+	served   bool             // visitors got the files of the document root before the change
 	reopened []*regexp.Regexp // the patterns that the administrator has stopped closing
 	seen     map[string]bool  // by URL path
 	pages    []*target
@@ -172,7 +182,7 @@ type search struct {
 
 // findTargets returns the front page of a site, and a bounded list of what seems to be protected.
 func findTargets(ctx context.Context, root string, before, after *site.Site) []*target {
-	s := &search{old: layoutOf(root, before), new: layoutOf(root, after), seen: map[string]bool{}}
+	s := &search{old: layoutOf(root, before), new: layoutOf(root, after), served: before.ServesFiles(), seen: map[string]bool{}}
 	var closed []*regexp.Regexp
 	for _, pattern := range before.Closed {
 		re := webconf.Compile(pattern)
@@ -183,7 +193,7 @@ func findTargets(ctx context.Context, root string, before, after *site.Site) []*
 		}
 	}
 	for _, file := range variablesFiles(root, before) {
-		s.add(&s.files, deniedFile, file, "")
+		s.add(&s.files, target{kind: deniedFile}, file, "")
 	}
 	var docroots []string
 	for _, version := range []*site.Site{before, after} {
@@ -201,18 +211,32 @@ func findTargets(ctx context.Context, root string, before, after *site.Site) []*
 }
 
 // add adds a file or a directory to a list, unless it has no URL after the change. suffix ends its URL path.
-func (s *search) add(list *[]*target, k kind, file, suffix string) {
+func (s *search) add(list *[]*target, t target, file, suffix string) {
 	newPath := s.new.pathOf(file)
 	if newPath == "" || s.seen[newPath] {
 		return
 	}
 	s.seen[newPath] = true
-	t := &target{kind: k}
 	t.newPath = strings.TrimSuffix(newPath, suffix) + suffix
 	t.oldPath = strings.TrimSuffix(cmp.Or(s.old.pathOf(file), newPath), suffix) + suffix
 	if !slices.ContainsFunc(s.reopened, func(re *regexp.Regexp) bool { return re.MatchString(t.oldPath) }) {
-		*list = append(*list, t)
+		*list = append(*list, &t)
 	}
+}
+
+// wasInReach reports whether only a rule could keep visitors from a file before the change.
+func (s *search) wasInReach(file string) bool { return s.served && s.old.pathOf(file) != "" }
+
+// isStandIn reports whether the answer for a directory cannot be its content, and is that of an application which answers
+// any URL. That is so if the directory is gone, or if nobody was meant to visit it and the site no longer serves files.
+func (t *target) isStandIn(root string, after *site.Site) bool {
+	if t.kind != guardedPage {
+		return false
+	}
+	if after.ServesFiles() {
+		return fileAt(root, after, t.newPath) == ""
+	}
+	return t.closed
 }
 
 var (
@@ -221,6 +245,9 @@ var (
 
 	// script matches the files that a request might run, which could have any effect.
 	script = input.Pattern(`(?i)\.(ph(p\d*|tml|ar|t)|inc|f?cgi|p[lmy]|rb|sh|lua|shtml)(\.|$)`)
+
+	// entrance matches the scripts that only show a form, such as wp-login.php and adminer.php.
+	entrance = input.Pattern(`(?i)(login|adminer)[^/]*$`)
 )
 
 // scan adds what the rules in a document root apply to. closed has the patterns of site.Settings.Closed.
@@ -241,6 +268,7 @@ func (s *search) scan(ctx context.Context, docroot string, closed []*regexp.Rege
 	}
 	candidates = valuableFirst(candidates, func(name string) string { return name })
 	candidates = candidates[:min(len(candidates), maxCandidates)]
+	scripts = scripts[:min(len(scripts), maxCandidates)]
 
 	known := len(s.files)
 	for _, re := range closed {
@@ -248,13 +276,18 @@ func (s *search) scan(ctx context.Context, docroot string, closed []*regexp.Rege
 	}
 	rules := lists.Filter(webconf.Rules(settings), func(r webconf.Rule) bool { return !strings.HasPrefix(r.Name, "php_") })
 	slices.SortStableFunc(rules, func(a, b webconf.Rule) int { return strings.Count(a.File, "/") - strings.Count(b.File, "/") })
+	local := map[string]bool{} // by file
+	for _, rule := range rules {
+		local[rule.File] = local[rule.File] || rule.CoversDirectory() && rule.AdmitsLocal()
+	}
 	ctx, cancel := context.WithTimeout(ctx, matchLimit)
 	defer cancel()
 	for i, rule := range rules {
 		if rule.CoversDirectory() {
-			s.add(&s.pages, guardedPage, path.Join(docroot, path.Dir(rule.File)), "/")
+			page := target{kind: guardedPage, closed: rule.Pattern != "", admitsLocal: local[rule.File]}
+			s.add(&s.pages, page, path.Join(docroot, path.Dir(rule.File)), "/")
 		}
-		if i >= maxRules || len(rule.Scope) > maxPattern || ctx.Err() != nil {
+		if i >= maxRules || len(rule.Scope)+len(rule.Hint) > maxPattern || ctx.Err() != nil {
 			continue
 		}
 		scope := webconf.Compile(rule.Scope)
@@ -265,12 +298,26 @@ func (s *search) scan(ctx context.Context, docroot string, closed []*regexp.Rege
 			s.addSamples(deniedFile, docroot, candidates, scope)
 			continue
 		}
-		s.addSamples(guardedFile, docroot, candidates, scope)
-		if rule.AsksForPassword() && !rule.CoversDirectory() { // It is meant for people, as on a login page.
-			s.addScript(docroot, scripts[:min(len(scripts), maxCandidates)], scope)
+		s.addSamples(guardedFile, docroot, narrow(candidates, rule.Hint), scope)
+		if !rule.CoversDirectory() {
+			s.addScript(docroot, lists.Filter(narrow(scripts, rule.Hint), scope.MatchString), rule)
 		}
 	}
+	s.addValuable(docroot, candidates)
 	copy(s.files[known:], valuableFirst(s.files[known:], func(t *target) string { return t.newPath }))
+}
+
+// narrow returns the names that match a pattern, or all if none does.
+func narrow(names []string, pattern string) []string {
+	re := webconf.Compile(pattern)
+	if pattern == "" || re == nil {
+		return names
+	}
+	matching := lists.Filter(names, re.MatchString)
+	if len(matching) == 0 {
+		return names
+	}
+	return matching
 }
 
 // addSamples adds the first few files that match, each with another extension.
@@ -285,15 +332,34 @@ func (s *search) addSamples(k kind, docroot string, candidates []string, scope *
 		}
 	}
 	for _, name := range slices.Sorted(maps.Values(samples)) {
-		s.add(&s.files, k, path.Join(docroot, name), "")
+		file := path.Join(docroot, name)
+		sample := target{kind: k}
+		if !s.wasInReach(file) && !valuable().MatchString(name) {
+			sample.kind = guardedFile // Its absence was no protection, and the rule may have exceptions.
+		}
+		s.add(&s.files, sample, file, "")
 	}
 }
 
-// addScript adds the script that a rule is about, if there is only one.
-func (s *search) addScript(docroot string, scripts []string, scope *regexp.Regexp) {
-	matching := lists.Filter(scripts, scope.MatchString)
-	if len(matching) == 1 {
-		s.add(&s.pages, guardedPage, path.Join(docroot, matching[0]), "")
+// addValuable adds the first few valuable files that are not listed yet, one for each directory and extension.
+func (s *search) addValuable(docroot string, candidates []string) {
+	sampled := map[string]bool{}
+	for _, name := range candidates {
+		if len(sampled) == maxValuable || !valuable().MatchString(name) {
+			return
+		}
+		file, group := path.Join(docroot, name), path.Dir(name)+"/*"+path.Ext(name)
+		if s.wasInReach(file) && !s.seen[s.new.pathOf(file)] && !sampled[group] {
+			sampled[group] = true
+			s.add(&s.files, target{kind: valuableFile}, file, "")
+		}
+	}
+}
+
+// addScript adds the script that a rule is about, if there is only one and it is meant for people.
+func (s *search) addScript(docroot string, matching []string, rule webconf.Rule) {
+	if len(matching) == 1 && (rule.AsksForPassword() || entrance().MatchString(matching[0])) {
+		s.add(&s.pages, target{kind: guardedPage}, path.Join(docroot, matching[0]), "")
 	}
 }
 
