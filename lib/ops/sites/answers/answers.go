@@ -39,6 +39,7 @@ type watched struct {
 	undo          string     // the command that takes a change of settings back
 	targets       []*target  // the front page comes first, unless the change cannot affect it
 	obstacle      error      // why the answers cannot be compared
+	failure       string     // why its web application has not passed its trial after the change
 }
 
 // Finding is a sentence about a site, which names a URL.
@@ -179,7 +180,10 @@ func (w *Watch) askAfter(ctx context.Context) {
 		// The first round may have used up the reload that this change would have shared. After an error, the daemon reloads.
 		_ = AwaitReload(ctx, w.server)
 	}
-	ask(ctx, w.server, questions, true)
+	failures := ask(ctx, w.server, questions, true)
+	for _, s := range w.sites {
+		s.failure = failures[s.after.Domain]
+	}
 }
 
 // judge compares the replies. The second round of requests has begun at that time.
@@ -197,6 +201,8 @@ func (w *Watch) judge(ctx context.Context, began time.Time) (result Result) {
 		}
 		if broken := s.broken(); broken != "" {
 			add(&result.Broken, broken+"; "+w.lastError(ctx, s, began))
+		} else if s.undo != "" && undoApplication(s.before, s.after) != nil {
+			add(&result.Broken, s.failure) // The previous release hides this, but only until it stops.
 		}
 	}
 	return result

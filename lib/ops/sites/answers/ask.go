@@ -81,10 +81,10 @@ func whyNotAsked(s *site.Site) error {
 }
 
 // ask waits until the web server has loaded all changes, and fills in the replies. After a change, it also waits for the
-// sites' web applications.
-func ask(ctx context.Context, server *local.Server, questions []question, changed bool) {
+// sites' web applications, and returns by domain why their trials have failed.
+func ask(ctx context.Context, server *local.Server, questions []question, changed bool) (failures map[string]string) {
 	if len(questions) == 0 {
-		return
+		return nil
 	}
 	defer server.AnnounceIfSlow("request pages of " + questions[0].site.Domain)()
 	ready, cancel := context.WithTimeout(ctx, readyLimit)
@@ -92,17 +92,18 @@ func ask(ctx context.Context, server *local.Server, questions []question, change
 	err := AwaitReload(ready, server)
 	if err != nil {
 		giveUp(questions, err)
-		return
+		return nil
 	}
-	started := map[string]bool{}
+	failures = map[string]string{}
 	for _, q := range questions {
 		application := q.site.WebApplication()
-		if changed && application != nil && !application.Stopped && !started[q.site.Domain] {
-			unit.On(server.Root, nil).AwaitStart(ready, q.site.Domain) // The answers show how that has ended.
-			started[q.site.Domain] = true
+		_, started := failures[q.site.Domain]
+		if changed && application != nil && !application.Stopped && !started {
+			failures[q.site.Domain] = unit.On(server.Root, nil).AwaitStart(ready, q.site.Domain)
 		}
 	}
 	send(ctx, server, questions)
+	return failures
 }
 
 // AwaitReload has the manager's web server load its pending changes without waiting for site.reload_interval. It fails if
