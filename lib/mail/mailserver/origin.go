@@ -14,7 +14,7 @@ import (
 //
 // The filter has to identify the sender anyway, and only it sees the certificate of a node. So it records its verdict
 // in verdictHeader, which Postfix logs, and that is final. Only a message that has no verdict belongs to the login or UID
-// that Postfix has recorded: one that has not reached the filter yet, or has passed without it or under an earlier version.
+// that Postfix has recorded. It has yet to reach the filter, or it passed without the filter or under an earlier version.
 
 // verdictHeader has "sent:" and the owner, who may be "", or else the account whose filter has redirected the message.
 // policy.lua puts it above the Received line of its arrival, where no sender can write.

@@ -58,7 +58,7 @@ func (w *Watcher) Pause(error) time.Duration {
 	return restart / 2
 }
 
-// Check looks at the services once. It starts a program only to read the journal of one that has just failed.
+// Check looks at the services once. It starts a program only to read the journal of a newly failed unit.
 func (w *Watcher) Check(ctx context.Context) error {
 	if w.started.IsZero() {
 		w.resume()

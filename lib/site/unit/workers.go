@@ -26,7 +26,7 @@ type WorkersResult struct {
 	Unknown  string   `json:"unknown,omitempty"`  // why there is no verdict
 }
 
-// TryWorkers waits until each of the workers has started on this server or has failed to. One that is not running starts
+// TryWorkers waits until each of the workers has started on this server or has failed to. A worker that is down starts
 // at once, since its files may have been repaired. It also waits for this server's lease, which may be on its way.
 func (u Units) TryWorkers(ctx context.Context, request WorkersRequest) WorkersResult {
 	result, err := u.tryWorkers(ctx, request)

@@ -32,7 +32,7 @@ var (
 const listHint = "iwx-mail queue -o id,owner,reason"
 
 // A batch is a selector for mailserver.Act, and the messages that it means now, once for each recipient. Each server gets
-// one selector at a time, since those of an earlier version understand no more.
+// one selector at a time, since an earlier version understands only one.
 type batch struct {
 	selector string
 	messages []mailserver.Waiting

@@ -54,7 +54,7 @@ type watched struct {
 	mail.Routing
 	due     time.Time
 	changed time.Time // when its route or its answer last changed; zero if not while this daemon ran
-	unclear time.Time // since when the lookups have given no clear answer; zero after one that has
+	unclear time.Time // since when the lookups have given no clear answer; zero after a clear one
 }
 
 // NewWatcher returns a watcher that changes nothing while switching returns true.
