@@ -210,7 +210,7 @@ func (h *hosting) startMariaDB(root string, port int) error {
 	}
 	server := exec.Command("mariadbd", "--no-defaults", "--user=root", "--datadir="+root+"/mysql", "--socket="+root+"/run/mysqld/mysqld.sock",
 		"--tmpdir="+root, "--bind-address=127.0.0.2", fmt.Sprint("--port=", port), "--skip-name-resolve",
-		"--log-bin=binlog", "--binlog-format=ROW")
+		"--log-bin=binlog", "--binlog-format=ROW", "--log-bin-trust-function-creators")
 	server.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := server.Start(); err != nil {
 		return err
