@@ -52,9 +52,11 @@ func (s *Store) MailRoutings(ctx context.Context) ([]mail.Routing, error) {
 	return getAll(ctx, s, routingFields, selectRouting+`ORDER BY name`)
 }
 
-// NotableMailRoutings is MailRoutings without most of the domains whose MX record agrees with their route.
+// NotableMailRoutings is MailRoutings without most of the domains whose MX record agrees with their route. SQLite
+// refuses the query unless its condition is that of the index.
 func (s *Store) NotableMailRoutings(ctx context.Context) ([]mail.Routing, error) {
-	return getAll(ctx, s, routingFields, selectRouting+`WHERE move = 'waiting' OR coalesce(filter, former_filter) IS NOT NULL
+	return getAll(ctx, s, routingFields, selectRouting+`INDEXED BY mail_domain_notable
+		WHERE move = 'waiting' OR coalesce(filter, former_filter) IS NOT NULL
 		OR instr(mx, iif(send_only, '"here":true', '"here":false')) OR instr(mx, '"doubt"') OR instr(mx, '"unsteady"') ORDER BY name`)
 }
 

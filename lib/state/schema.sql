@@ -1,4 +1,4 @@
--- Schema 45, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 46, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -304,6 +304,9 @@ WHEN old.dkim <> new.dkim OR old.send_only <> new.send_only OR old.derived IS NO
 BEGIN UPDATE zones_revision SET revision = revision + 1; END;
 CREATE TRIGGER mail_domain_deleted AFTER DELETE ON mail_domain
 BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+CREATE INDEX mail_domain_notable ON mail_domain (name)
+WHERE move = 'waiting' OR coalesce(filter, former_filter) IS NOT NULL
+    OR instr(mx, iif(send_only, '"here":true', '"here":false')) OR instr(mx, '"doubt"') OR instr(mx, '"unsteady"');
 
 CREATE TABLE mail_grant (
     user TEXT NOT NULL,

@@ -130,6 +130,7 @@ func downgrade() {
 		_, err = db.Exec(`DROP TABLE silence; DROP TABLE ban; DROP INDEX site_login_limit; DROP TABLE zone_key; DROP TABLE dns_provider;
 			DROP TABLE domain_owner; DROP TABLE former_part; DROP INDEX site_account_suspended; DROP TRIGGER site_suspended_mail;
 			DROP TABLE database_pause; DROP INDEX site_query_timeout; ALTER TABLE acme_certificate DROP COLUMN history;
+			DROP INDEX mail_domain_notable;
 			DROP TRIGGER mail_domain_added; DROP TRIGGER mail_domain_changed; DROP TRIGGER mail_domain_deleted;
 			ALTER TABLE mail_domain DROP COLUMN derived; ALTER TABLE failover DROP COLUMN broken;
 			ALTER TABLE mail_domain DROP COLUMN lists; DROP TABLE mail_smart_host;
