@@ -16,7 +16,7 @@
 //	bench BINDIR hostile    (root)
 //	bench BINDIR large      (root)
 //	bench BINDIR backups    (root)
-//	bench BINDIR migration  (root)
+//	bench BINDIR migration [ACCOUNTSxMEGABYTES...]    (root)
 //	bench BINDIR mail [capacity|logins|deliveries|memory...]    (root)
 //
 // With QUICK=1 it only shows that all of this works, see [load.Quick].
@@ -48,7 +48,7 @@ func run(args []string) error {
 		return serveServices(args[1])
 	}
 	var rows []string
-	if len(args) > 2 && (args[1] == "mail" || args[1] == "mail-there") {
+	if len(args) > 2 && slices.Contains([]string{"mail", "mail-there", "migration", "migration-there"}, args[1]) {
 		args, rows = args[:2], args[2:]
 	}
 	if len(args) == 2 && slices.Contains([]string{"hostile", "large", "backups", "migration", "mail"}, args[1]) {
@@ -103,7 +103,7 @@ func run(args []string) error {
 	case "backups-there":
 		return b.backups()
 	case "migration-there":
-		return b.migration()
+		return b.migration(rows)
 	}
 	b.versions()
 	if err := b.programs(); err != nil {

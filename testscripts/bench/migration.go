@@ -27,8 +27,12 @@ const plainImport = `mkdir plain
 	done
 	sync -f .`
 
-// migration compares iwx-site import with tar and mariadb, on the same cPanel archives.
-func (b *bench) migration() error {
+// migration compares iwx-site import with tar and mariadb, on the same cPanel archives. A row such as 20x2 stands for 20 accounts
+// of 2 MB.
+func (b *bench) migration(rows []string) error {
+	if len(rows) == 0 {
+		rows = []string{"100x100", "1x10", "1x1000", "1x10000"}
+	}
 	started, err := b.startCluster("migration", 0, "[site]\nweb_server = \"apache2\"\n[database]\nserver = \"127.0.0.2\"\n")
 	if started != nil {
 		defer started.stop()
@@ -41,8 +45,13 @@ func (b *bench) migration() error {
 		return err
 	}
 	table := "\n| | tar and mariadb | iwx-site import | ratio | peak memory |\n|---|---|---|---|---|\n"
-	for i, row := range []struct{ accounts, megabytes int }{{100, 100}, {1, 10}, {1, 1000}, {1, 10_000}} {
-		accounts, megabytes := load.Count(row.accounts), load.Count(row.megabytes)
+	for i, row := range rows {
+		var accounts, megabytes int
+		_, err := fmt.Sscanf(row, "%dx%d", &accounts, &megabytes)
+		if err != nil || accounts < 1 || megabytes < 1 {
+			return fmt.Errorf("row %q is not of the form ACCOUNTSxMEGABYTES", row)
+		}
+		accounts, megabytes = load.Count(accounts), load.Count(megabytes)
 		files, err := h.writeArchives(fmt.Sprintf("row%d", i), accounts, megabytes)
 		if err != nil {
 			return err
