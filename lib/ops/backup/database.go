@@ -81,8 +81,9 @@ func (r *Recovery) Database(of *site.Database, request sqldump.Request) error {
 		return r.databaseFromFormer(of, former, request)
 	}
 	found, _, err := r.newest(of.Site, dumpNames(of)[0])
-	if errors.Is(err, errNotFound) && !r.At.IsZero() {
+	if errors.Is(err, errNotFound) {
 		if empty, _, missing := r.newest(of.Site, dumpNames(of)[1]); missing == nil {
+			r.Warnf("database %s had no tables in the snapshot from %s", of.Name, timeText(empty.Time))
 			found, err = empty, nil
 		}
 	}
