@@ -77,7 +77,7 @@ type addVerb struct {
 
 // Run creates a database with an account of the same name, or repairs the login of an existing one.
 func (v *addVerb) Run(c *cli.Context, server *local.Server) error {
-	return cascade.Edit(c, server, v.Domain, "added database "+v.Name+" for site", v.Flags, func(p *plan.Plan, s *site.Site) error {
+	return cascade.Edit(c, server, v.Domain, "added database "+v.Name+" to the account of site", v.Flags, func(p *plan.Plan, s *site.Site) error {
 		return p.AddDatabase(s, v.Name)
 	})
 }
