@@ -18,7 +18,7 @@ import (
 // The dry run of a clone notes what the copy would open.
 func (r *run) watchAnswers() *answers.Watch {
 	switch {
-	case !r.result.Refreshed || r.moving:
+	case !r.result.Refreshed || r.moving || r.foreseen != nil:
 		return nil
 	case !r.DryRun:
 		return answers.WatchFiles(r.ctx, r.server, r.planned.Before...)
@@ -30,6 +30,18 @@ func (r *run) watchAnswers() *answers.Watch {
 		r.result.Items.Add("suspend", "site", copied.Domain, why+"; to keep the copy online anyway, add --publish")
 	}
 	return nil
+}
+
+// foreseeOpening returns what a refresh would open in a copy, or nil if only the comparison afterwards can tell.
+func (r *run) foreseeOpening(copied *site.Site) *answers.Finding {
+	if r.Publish || r.keepsOrigin || r.moving || !answers.IsPredictable(r.server.Root, copied, r.original) {
+		return nil
+	}
+	why := answers.Predict(r.ctx, r.server, copied, r.original)
+	if why == "" {
+		return nil
+	}
+	return &answers.Finding{Domain: copied.Domain, Text: why}
 }
 
 // checkStaysProtected fails if a clone would open something in a site that is no copy. That site is probably live, so it is
@@ -50,6 +62,10 @@ func (r *run) checkStaysProtected() error {
 
 // compareAnswers warns of what a refresh has opened or broken. A copy in which it has opened something is suspended instead.
 func (r *run) compareAnswers(pages *answers.Watch) {
+	if r.foreseen != nil {
+		r.result.Opened = r.suspensionError(*r.foreseen)
+		return
+	}
 	compared := pages.Compare(r.ctx)
 	if r.op == reconcile.Clone && compared.Opened != nil && !r.Publish {
 		r.result.Opened = r.suspendOpened(compared.Opened[0])
@@ -69,6 +85,10 @@ func (r *run) suspendOpened(opened answers.Finding) error {
 	if err != nil {
 		return errors.Join(fault.New(fault.Failed, "%s", opened), fault.Errorf("cannot suspend it on all servers: %w", err))
 	}
+	return r.suspensionError(opened)
+}
+
+func (r *run) suspensionError(opened answers.Finding) error {
 	return fault.Hint(fault.New(fault.Failed, "%s, so it has been suspended", opened),
 		"its previous .htaccess files are in %s; put their rules back, and then run: iwx-site resume %s\n"+
 			"if visitors are meant to get it, resume the site as it is, and add --publish next time", r.replaced, opened.Domain)

@@ -20,6 +20,7 @@ import (
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/panics"
 )
 
@@ -34,6 +35,13 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 	e, err := describeSites(m.ctx, m.server, original, false, nil)
 	if err != nil {
 		return nil, err
+	}
+	left, err := e.partsOfFormerSites(original)
+	if err != nil {
+		return nil, err
+	}
+	if len(left) > 0 {
+		m.server.Notef("included, but %s: %s", leftByFormer, human.JoinAtMost(left, 20))
 	}
 	result, err := m.copyTo(e, domain)
 	if err != nil {
@@ -172,10 +180,17 @@ func (r *run) makeCopy(e *Export, domain, id string) error {
 			}
 		}
 	}
-	if err := r.adaptFiles(original, l); err != nil || !r.Sites[0].Suspended || have.Sites == nil || have.Sites[0].Suspended {
+	if err := r.adaptFiles(original, l); err != nil {
 		return err
 	}
-	if r.DryRun {
+	if r.DryRun || have.Sites == nil || have.Sites[0].Suspended {
+		return nil
+	}
+	if !r.Sites[0].Suspended {
+		r.foreseen = r.foreseeOpening(catalog.Sites[r.as][0])
+		r.Sites[0].Suspended = r.foreseen != nil
+	}
+	if !r.Sites[0].Suspended {
 		return nil
 	}
 	// No server may run the new files, so the suspension has to reach them all first.

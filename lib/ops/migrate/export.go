@@ -73,9 +73,11 @@ func NewExport(ctx context.Context, server *local.Server, s *site.Site, wholeUse
 		if e.selection != nil {
 			e.noteAccountParts()
 		}
-		if err := e.noteFormerSites(s); err != nil {
+		left, err := e.partsOfFormerSites(s)
+		if err != nil {
 			return nil, err
 		}
+		e.noteExtra(leftByFormer, left)
 	}
 	return e, e.describeDomains()
 }
@@ -103,19 +105,19 @@ func (e *Export) noteAccountParts() {
 	e.noteExtra("shared with other sites", parts)
 }
 
-// noteFormerSites names what the archive has of sites that were split off or deleted.
-func (e *Export) noteFormerSites(s *site.Site) error {
+// partsOfFormerSites names what the archive has of sites that were split off or deleted.
+func (e *Export) partsOfFormerSites(s *site.Site) ([]string, error) {
 	list, err := sites.OfUser(e.ctx, e.server, s)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	former, err := e.server.Store.SitesLost(e.ctx, s.User, list, e.server.Now())
 	if err != nil || former == nil {
-		return err
+		return nil, err
 	}
 	owners, err := ownership.Find(e.ctx, e.server.Root, list, "", former...)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var left []string
 	for _, of := range owners.Databases(s, ownership.Former) {
@@ -123,9 +125,7 @@ func (e *Export) noteFormerSites(s *site.Site) error {
 			left = append(left, "database "+of.Name)
 		}
 	}
-	left = append(left, slices.DeleteFunc(owners.Paths(s, ownership.Former), e.skips)...)
-	e.noteExtra(leftByFormer, left)
-	return nil
+	return append(left, slices.DeleteFunc(owners.Paths(s, ownership.Former), e.skips)...), nil
 }
 
 const leftByFormer = "left by sites that were split off or deleted"

@@ -93,6 +93,8 @@ type run struct {
 
 	keepsOrigin bool // the site whose files a clone replaces is no copy, and does not become one
 
+	foreseen *answers.Finding // why a copy was suspended before its files were replaced; may be nil
+
 	original  *site.Site // the site that is cloned
 	mailStage *snapshot.Stage
 	replaced  string // the directory with the files that a refresh has replaced
@@ -289,6 +291,9 @@ func (r *run) execute() error {
 			if failed := undo(context.WithoutCancel(r.ctx)); failed != nil {
 				err = errors.Join(err, fault.Errorf("the rollback also failed: %w", failed))
 			}
+		}
+		if r.foreseen != nil {
+			r.server.Warnf("site %s was suspended for this refresh; to put it back online: iwx-site resume %[1]s", r.foreseen.Domain)
 		}
 		return err
 	}
