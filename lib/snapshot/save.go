@@ -11,11 +11,13 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+	"time"
 
 	"iwx/lib/database/sqldump"
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/flock"
 	"iwx/lib/sys/lists"
 )
 
@@ -147,7 +149,12 @@ func (r *Repository) Prepare(ctx context.Context, create bool) error {
 	if atomicfile.Exists(r.hintFile()) && !create {
 		return nil
 	}
-	err := r.AddRecoveryKey(ctx)
+	lock, err := r.lockPreparation(ctx)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	err = r.AddRecoveryKey(ctx)
 	// Backends have many ways to say that the repository is missing. init fails harmlessly if it is not.
 	if create && failedWith(err, "Is there a repository", "repository does not exist") {
 		if err = r.command(ctx, "init"); err == nil {
@@ -170,6 +177,21 @@ func (r *Repository) Prepare(ctx context.Context, create bool) error {
 		}
 	}
 	return err
+}
+
+// lockPreparation waits until no other process is preparing the repository. If two create it at once, as the timer and
+// an administrator's first command may, it gets the key of one and the settings of the other, and never opens again.
+func (r *Repository) lockPreparation(ctx context.Context) (*os.File, error) {
+	lock, err := flock.Open(filepath.Join(r.cache, "prepare.lock"))
+	if err != nil {
+		return nil, err
+	}
+	err = flock.Retry(ctx, 200*time.Millisecond, func() error { return flock.TryLock(lock) })
+	if err != nil {
+		lock.Close()
+		return nil, err
+	}
+	return lock, nil
 }
 
 // hintFile returns the file with the id of the manager's key in this repository. It exists once Prepare has succeeded.

@@ -162,6 +162,20 @@ func TestKeys(t *testing.T) {
 	fails(t, err, "this cluster's key does not open repository", "it belongs to someone else")
 }
 
+func TestTwoFirstSnapshotsAtOnce(t *testing.T) {
+	t.Parallel()
+	server, first := repository(t)
+	second := open(t, server)
+	prepared := make(chan error)
+	go func() { prepared <- second.Prepare(t.Context(), true) }()
+	must(t, errors.Join(first.Prepare(t.Context(), true), <-prepared))
+	keys, err := os.ReadDir(filepath.Join(first.location, "keys"))
+	must(t, err)
+	if len(keys) != 2 {
+		t.Errorf("got %d keys, want the manager's and the recovery key", len(keys))
+	}
+}
+
 func TestNotInstalled(t *testing.T) {
 	_, r := repository(t)
 	t.Setenv("PATH", t.TempDir())
