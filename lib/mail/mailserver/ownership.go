@@ -153,7 +153,16 @@ func (p Places) originalValues(ctx context.Context, names ...string) (map[string
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	if err := os.Symlink(filepath.Join(p.Postfix, "main.cf"+Former), filepath.Join(dir, "main.cf")); err != nil {
+	text, err := os.ReadFile(filepath.Join(p.Postfix, "main.cf"+Former))
+	if err != nil {
+		return nil, err
+	}
+	err = os.WriteFile(filepath.Join(dir, "main.cf"), text, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	err = Places{Postfix: dir}.backdate()
+	if err != nil {
 		return nil, err
 	}
 	out, err := command.Output(ctx, "postconf", append([]string{"-c", dir, "-x"}, names...)...)
