@@ -217,7 +217,7 @@ type Mail struct {
 
 	SendmailOnly bool `toml:"sendmail_only" scope:"cluster" default:"false" doc:"Force site programs to send mail through sendmail(1) by blocking their connections to ports 25, 465 and 587 on any host. This also blocks webmail that sends by SMTP. It takes effect once a domain has mailboxes, and requires nft(8) on all servers."`
 
-	AccountHourly int      `toml:"account_hourly" scope:"cluster" default:"-1" min:"-1" max:"1000000" doc:"Maximum recipients per hour for each account. Further mail is held. 0 disables the limit. -1 means 500, but in a cluster that hosted mail before this setting existed, it only raises an alert; see iwx-install(7)."`
+	AccountHourly int      `toml:"account_hourly" scope:"cluster" default:"-1" min:"-1" max:"1000000" doc:"Maximum recipients per hour for each account. Further mail is held. 0 disables the limit. -1 means 500, but in a cluster that hosted mail before this setting existed, it only raises an alert; see iwx-upgrade(7)."`
 	MessageMiB    int      `toml:"message_mib" scope:"cluster" default:"50" min:"1" max:"1024" doc:"Maximum size of a message in MiB. Encoding adds a third to the size of attachments."`
 	BackupMX      []string `toml:"backup_mx" scope:"cluster" doc:"Nodes that are published as backup MX, so that mail is accepted while the manager is down."`
 	SRSDomain     string   `toml:"srs_domain" scope:"cluster" default:"" doc:"Domain used in the envelope sender of forwarded mail; it must have mailboxes. If empty, the domain of the manager's host name is used if it has mailboxes, and otherwise the domain of the forwarding address."`

@@ -205,7 +205,7 @@ func checkIdle(s *local.Server) error {
 }
 
 func tooOld(name string) error {
-	return fault.Hint(fault.New(fault.Failed, "%s has an earlier version of iwx", name), "upgrade it first; see iwx-install(7)")
+	return fault.Hint(fault.New(fault.Failed, "%s has an earlier version of iwx", name), "upgrade it first; see iwx-upgrade(7)")
 }
 
 func errNoSystemd() error {

@@ -154,7 +154,7 @@ func (r *runner) teach(ctx context.Context, node *nodestatus.Row) error {
 	}
 	lines := strings.Split(strings.TrimSpace(a.Stderr.String()), "\n")
 	return fault.Hint(fault.New(fault.Failed, "%s did not get this version of iwx: %s", node.Name, lines[len(lines)-1]),
-		"for the full output: iwx-queue show %d\nsee UPGRADING IWX in iwx-install(7)", a.Seq)
+		"for the full output: iwx-queue show %d\nsee iwx-upgrade(7)", a.Seq)
 }
 
 // replay runs a command on a node, and returns its attempt. The entry has no time limit, which would kill dpkg halfway.

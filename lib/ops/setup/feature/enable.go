@@ -70,7 +70,7 @@ func Prepare(ctx context.Context, s *local.Server, names []string) (*Enabling, e
 		// An older node may not know a program, or the verb, and would halt at the entry.
 		if n := &e.nodes[i]; n.Status.Version != "" && n.Status.Version != suite.Version {
 			return nil, fault.Hint(fault.New(fault.Failed, "node %s has iwx %s, but the manager has %s", n.Name, n.Status.Version, suite.Version),
-				"finish the upgrade first; see UPGRADING IWX in iwx-install(7)")
+				"finish the upgrade first; see iwx-upgrade(7)")
 		}
 	}
 
