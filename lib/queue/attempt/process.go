@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"time"
 
 	"iwx/lib/queue/attempt/shim"
 	"iwx/lib/sys/sockets"
@@ -19,7 +18,9 @@ type shimProcess struct {
 	process *os.Process // nil if the service manager has started it
 	unit    string      // its service in that case
 	socket  *os.File    // the other end is its standard input
-	expiry  *time.Timer // dismisses it while it is idle; may be nil
+	pid     int
+	program os.FileInfo // the file that it was started from; nil if that was missing
+	reused  bool        // it has run an earlier attempt
 }
 
 // handOver passes an attempt to the idle shim. If that is nil or has ended, it starts another, as the given unit under
@@ -30,6 +31,7 @@ func (r *Shims) handOver(ctx context.Context, idle *shimProcess, unit string, id
 	}
 	idle.dismiss()
 	p := &shimProcess{}
+	p.program, _ = os.Stat(r.shim) // Starting it reports the error.
 	err := r.connect(ctx, p, unit, r.dir(id))
 	if err == nil && (!p.awaitIdle() || ctx.Err() != nil) {
 		err = fmt.Errorf("the shim %s exited before starting the command", r.shim)
@@ -64,7 +66,11 @@ func (r *Shims) connect(ctx context.Context, p *shimProcess, unit, dir string) e
 		return err
 	}
 	defer conn.Close()
-	p.unit = unit
+	peer, err := sockets.PeerProcess(conn)
+	if err != nil {
+		return err
+	}
+	p.unit, p.pid = unit, int(peer.Pid)
 	p.socket, err = conn.File()
 	return err
 }
@@ -89,7 +95,11 @@ func (p *shimProcess) fork(program string) error {
 		Env:   []string{"GOMAXPROCS=1"}, // it needs hardly any CPU
 		Files: []*os.File{input, null, null},
 	})
-	return err
+	if err != nil {
+		return err
+	}
+	p.pid = p.process.Pid
+	return nil
 }
 
 // pass gives an idle shim the attempt in dir, whose file is locked, and for a Stream its pipes. It fails if the shim has

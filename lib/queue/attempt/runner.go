@@ -7,7 +7,6 @@ import (
 	"os"
 	"strings"
 	"sync"
-	"time"
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
@@ -17,9 +16,8 @@ import (
 // commands after this process has ended, and the next process finds them.
 type Shims struct {
 	attemptDirs
-	shim   string
-	units  Units         // nil: shims are children of this process
-	linger time.Duration // how long an idle shim stays; 0: until Close
+	shim  string
+	units Units // nil: shims are children of this process
 
 	mu     sync.Mutex
 	idle   *shimProcess // has ended its attempt; nil: none
@@ -51,32 +49,6 @@ func (r *Shims) Close() error {
 		return r.units.Close()
 	}
 	return nil
-}
-
-func (r *Shims) takeIdle() (p *shimProcess) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	p, r.idle = r.idle, nil
-	if p != nil && p.expiry != nil && !p.expiry.Stop() {
-		return nil
-	}
-	return p
-}
-
-// keepIdle keeps a shim for the next attempt, or ends it if there is one.
-func (r *Shims) keepIdle(p *shimProcess) {
-	r.mu.Lock()
-	keep := r.idle == nil && !r.closed
-	if keep {
-		r.idle = p
-		if r.linger > 0 {
-			p.expiry = time.AfterFunc(r.linger, p.dismiss)
-		}
-	}
-	r.mu.Unlock()
-	if !keep {
-		p.dismiss()
-	}
 }
 
 // Mode implements Runner.
@@ -209,7 +181,7 @@ func (r *Shims) follow(id ID, p *shimProcess) (Result, error) {
 	ctx := context.Background()
 	isIdle := p.awaitIdle()
 	result, err := r.outcome(ctx, id)
-	if isIdle && (p.unit == "" || result.Outcome == Exited && result.Note == "") {
+	if isIdle && r.mayStay(ctx, p, result) {
 		r.keepIdle(p)
 		return result, err
 	}

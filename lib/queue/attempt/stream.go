@@ -17,8 +17,7 @@ import (
 )
 
 // Streamer runs commands outside the queue, several at a time, and hands their pipes to the caller. They run under the shim
-// as entries do. With a service manager, each shim is a unit iwx-exec-*.service. Starting one takes far longer than a
-// short command, so one shim stays for the next command.
+// as entries do. With a service manager, each shim is a unit iwx-exec-*.service.
 //
 // If this process ends, the commands go on until their time limit, and their shims take over reading the output.
 type Streamer struct {

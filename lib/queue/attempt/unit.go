@@ -30,6 +30,9 @@ type Units interface {
 	// as during a shutdown, or if the administrator has configured it.
 	Reusable(ctx context.Context, name string) bool
 
+	// Alone reports whether a running service is known to have no process besides its main one.
+	Alone(name string) bool
+
 	// Kill ends a service and all its processes at once, and waits until they
 	// are gone. A missing service is success.
 	Kill(ctx context.Context, name string) error
@@ -45,22 +48,18 @@ const startLimit = 3 * time.Minute
 // unitCheck is how often the service manager is asked about a service whose shim has not connected yet.
 const unitCheck = 250 * time.Millisecond
 
-// unitLinger is how long the queue's unit waits for another entry. Starting a unit takes far longer than a short
-// command, and entries tend to come in bursts.
-const unitLinger = 10 * time.Second
-
 // NewUnit returns a runner whose shims are transient services. The service manager then keeps the processes of a
 // command together, and none of them depends on the daemon. A shim only runs what this runner passes to it, so a unit
 // that starts late or twice does no harm.
 func NewUnit(dir, shim string, units Units) (*Shims, error) {
 	r, err := NewChild(dir, shim)
 	if err == nil {
-		r.units, r.linger = units, unitLinger
+		r.units = units
 	}
 	return r, err
 }
 
-// UnitName returns the name of the service that is started for an entry.
+// UnitName returns the name of the service that is started for an entry. Later entries may run in it too.
 func UnitName(epoch, seq uint64) string {
 	return fmt.Sprintf("iwx-replay-%d-%d.service", epoch, seq)
 }

@@ -12,7 +12,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/testenv"
@@ -32,7 +31,8 @@ type supervisor struct {
 	held       []func() // starts that are carried out later, without an answer
 	hold       bool
 	refuse     error
-	stopping   bool // the server is shutting down
+	configured bool // the services have drop-in files
+	crowded    bool // they contain a process that does not descend from the shim
 }
 
 func newSupervisor() *supervisor { return &supervisor{procs: map[string]*exec.Cmd{}} }
@@ -99,7 +99,9 @@ func (s *supervisor) Kill(_ context.Context, name string) error {
 	return nil
 }
 
-func (s *supervisor) Reusable(context.Context, string) bool { return !s.stopping }
+func (s *supervisor) Reusable(context.Context, string) bool { return !s.configured }
+
+func (s *supervisor) Alone(string) bool { return !s.crowded }
 
 func (s *supervisor) Close() error { return nil }
 
@@ -335,31 +337,4 @@ func TestUnitShimKilled(t *testing.T) {
 	if found, err := u.Find(t.Context(), testID); err != nil || found.State != CutShort {
 		t.Errorf("found %v, %v", found.State, err)
 	}
-}
-
-// TestUnitIsReused checks that entries share a unit, except after a killed command, during a shutdown and after a pause.
-func TestUnitIsReused(t *testing.T) {
-	s := newSupervisor()
-	u := newUnit(t, t.TempDir(), s)
-	u.linger = time.Hour
-	id := testID
-	run := func(script string, wantStarts int) {
-		t.Helper()
-		id.Seq++
-		running, err := u.Start(t.Context(), id, sh(script))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if r := await(t, running); r.Outcome == NotStarted || s.starts != wantStarts {
-			t.Fatalf("%s: %v after %d starts, want %d", script, r.Outcome, s.starts, wantStarts)
-		}
-	}
-	run("true", 1)
-	run("kill $$", 1)
-	run("true", 2)
-	s.stopping, u.linger = true, time.Millisecond
-	run("true", 3)
-	s.settle(t)
-	s.stopping = false
-	run("true", 4)
 }

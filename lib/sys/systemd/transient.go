@@ -3,6 +3,8 @@ package systemd
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -24,9 +26,10 @@ const (
 // when it is first used, and again when the connection was lost: systemd and the bus may
 // restart at any time, and the services go on. It is safe for concurrent use.
 type Transient struct {
-	dial func(context.Context) (transientBus, error)
-	mu   sync.Mutex
-	bus  transientBus // nil: not connected
+	dial   func(context.Context) (transientBus, error)
+	groups string // where the control groups are mounted
+	mu     sync.Mutex
+	bus    transientBus // nil: not connected
 }
 
 // transientBus is the part of go-systemd's connection that is used here.
@@ -42,7 +45,7 @@ type transientBus interface {
 
 // NewTransient returns a Transient that is not connected yet.
 func NewTransient() *Transient {
-	return &Transient{dial: dialTransient}
+	return &Transient{dial: dialTransient, groups: "/sys/fs/cgroup"}
 }
 
 // dialTransient connects to systemd over D-Bus. ctx limits only the connecting; the connection outlives
@@ -147,18 +150,35 @@ func hasJob(ctx context.Context, bus transientBus, name string) (bool, error) {
 	return len(id) > 0 && id[0] != uint32(0), nil
 }
 
-// Reusable reports whether a running service is known to stay up, and has no drop-in files of its own family, such as
-// iwx-replay-.service.d. Those may have settings like RuntimeMaxSec= that are meant for each command.
+// Reusable reports whether a running service is known to stay up, and has no drop-in files of its own or of its family,
+// such as iwx-replay-.service.d. Those may have settings like RuntimeMaxSec= that are meant for each command, or a limit
+// that systemctl set-property has put on one command.
 func (t *Transient) Reusable(ctx context.Context, name string) (reusable bool) {
 	_ = t.call(ctx, func(ctx context.Context, bus transientBus) error {
 		if pending, err := hasJob(ctx, bus, name); pending || err != nil {
 			return err
 		}
 		dropIns, err := bus.GetUnitPropertyContext(ctx, name, "DropInPaths")
-		reusable = err == nil && !strings.Contains(dropIns.Value.String(), "-.service.d/")
-		return err
+		if err != nil {
+			return err
+		}
+		paths := dropIns.Value.String()
+		reusable = !strings.Contains(paths, "-.service.d/") && !strings.Contains(paths, "/"+name+".d/")
+		return nil
 	})
 	return reusable
+}
+
+// Alone reports whether a service that Start has started has exactly one process. It reads the control group, and does
+// not ask systemd.
+func (t *Transient) Alone(name string) bool {
+	for _, hierarchy := range []string{"", "systemd"} { // of cgroup v2 and v1
+		pids, err := os.ReadFile(filepath.Join(t.groups, hierarchy, "system.slice", name, "cgroup.procs"))
+		if err == nil {
+			return len(strings.Fields(string(pids))) == 1
+		}
+	}
+	return false
 }
 
 // Kill sends SIGKILL to all processes of a service and waits, for a short time,

@@ -19,12 +19,13 @@ import (
 
 // bus stands in for systemd's half of transient services.
 type bus struct {
-	calls  []string
-	start  error
-	state  string
-	job    uint32
-	kill   error
-	closed bool
+	calls   []string
+	start   error
+	state   string
+	job     uint32
+	dropIns []string
+	kill    error
+	closed  bool
 }
 
 func (b *bus) StartTransientUnitContext(_ context.Context, name, mode string, _ []dbus.Property, _ chan<- string) (int, error) {
@@ -45,6 +46,9 @@ func (b *bus) KillUnitWithTarget(_ context.Context, name string, target dbus.Who
 func (b *bus) GetUnitPropertyContext(_ context.Context, unit, name string) (*dbus.Property, error) {
 	b.calls = append(b.calls, "get "+name)
 	value := godbus.MakeVariant(b.state)
+	if name == "DropInPaths" {
+		value = godbus.MakeVariant(b.dropIns)
+	}
 	if name == "Job" {
 		value = godbus.MakeVariantWithSignature([]any{b.job, godbus.ObjectPath("/")}, godbus.ParseSignatureMust("(uo)"))
 	}
@@ -132,6 +136,48 @@ func TestTransientEnded(t *testing.T) {
 	}{{"active", 0, false}, {"deactivating", 0, false}, {"inactive", 7, false}, {"inactive", 0, true}, {"failed", 0, true}} {
 		if ended, err := over(&bus{state: tt.state, job: tt.job}).Ended(t.Context(), "a.service"); ended != tt.want || err != nil {
 			t.Errorf("%s, job %d: %t, %v", tt.state, tt.job, ended, err)
+		}
+	}
+}
+
+func TestTransientReusable(t *testing.T) {
+	for _, tt := range []struct {
+		job    uint32
+		dropIn string
+		want   bool
+	}{
+		{0, "/usr/lib/systemd/system/service.d/10-timeout-abort.conf", true},
+		{7, "/usr/lib/systemd/system/service.d/10-timeout-abort.conf", false},
+		{0, "/etc/systemd/system/a-.service.d/limit.conf", false},
+		{0, "/run/systemd/transient/a-1.service.d/50-CPUQuota.conf", false},
+	} {
+		tr := over(&bus{job: tt.job, dropIns: []string{tt.dropIn}})
+		if got := tr.Reusable(t.Context(), "a-1.service"); got != tt.want {
+			t.Errorf("job %d, %s: %t", tt.job, tt.dropIn, got)
+		}
+	}
+}
+
+func TestTransientAlone(t *testing.T) {
+	for _, tt := range []struct {
+		group, pids string
+		want        bool
+	}{
+		{"system.slice/a.service", "7\n", true},
+		{"system.slice/a.service", "7\n8\n", false},
+		{"systemd/system.slice/a.service", "7\n", true},
+		{"system.slice/b.service", "7\n", false},
+	} {
+		tr := &Transient{groups: t.TempDir()}
+		dir := filepath.Join(tr.groups, tt.group)
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(dir, "cgroup.procs"), []byte(tt.pids), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got := tr.Alone("a.service"); got != tt.want {
+			t.Errorf("%s with %q: %t", tt.group, tt.pids, got)
 		}
 	}
 }
