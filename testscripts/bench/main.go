@@ -13,6 +13,7 @@
 //	bench BINDIR changes
 //	bench BINDIR sites
 //	bench BINDIR starved
+//	bench BINDIR rest [BINDIR...]    (root) what idle daemons cost, beside those of other versions
 //	bench BINDIR hostile    (root)
 //	bench BINDIR large      (root)
 //	bench BINDIR backups    (root)
@@ -48,7 +49,7 @@ func run(args []string) error {
 		return serveServices(args[1])
 	}
 	var rows []string
-	if len(args) > 2 && slices.Contains([]string{"mail", "mail-there", "migration", "migration-there"}, args[1]) {
+	if len(args) > 2 && slices.Contains([]string{"mail", "mail-there", "migration", "migration-there", "rest"}, args[1]) {
 		args, rows = args[:2], args[2:]
 	}
 	if len(args) == 2 && slices.Contains([]string{"hostile", "large", "backups", "migration", "mail"}, args[1]) {
@@ -58,7 +59,7 @@ func run(args []string) error {
 		return attackManager(args[1:])
 	}
 	only := ""
-	if len(args) == 2 && slices.Contains([]string{"fifty", "exec", "baseline", "changes", "sites", "accounts", "starved", "hostile-there", "large-there", "backups-there", "migration-there", "mail-there"}, args[1]) {
+	if len(args) == 2 && slices.Contains([]string{"fifty", "exec", "baseline", "changes", "sites", "accounts", "starved", "rest", "hostile-there", "large-there", "backups-there", "migration-there", "mail-there"}, args[1]) {
 		only = args[1]
 	}
 	sizes := load.Few([]int{1, 8, 50})
@@ -92,6 +93,8 @@ func run(args []string) error {
 		return b.sites()
 	case "accounts":
 		return b.accounts()
+	case "rest":
+		return b.rest(rows)
 	case "starved":
 		return b.starved()
 	case "hostile-there":
@@ -133,6 +136,9 @@ func run(args []string) error {
 		return err
 	}
 	if err := b.accounts(); err != nil {
+		return err
+	}
+	if err := b.rest(nil); err != nil {
 		return err
 	}
 	if err := b.starved(); err != nil {

@@ -45,16 +45,24 @@ func (b *bench) starved() error {
 		b.report("a starved cluster", "", "not measured: it needs root, haproxy, and cgroup v1 at %s", filepath.Dir(starvedCgroup))
 		return nil
 	}
-	// Use a network namespace, where all ports are free. The thread ends with the
-	// goroutine, since it is never unlocked.
+	return withFreePorts(b.starvedCluster)
+}
+
+// withFreePorts calls do on a thread in a new network namespace. The programs that it starts are in there too.
+func withFreePorts(do func() error) error {
 	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread()
+		runtime.LockOSThread() // The thread is never unlocked, so it ends with the goroutine.
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			done <- err
 			return
 		}
-		done <- b.starvedCluster()
+		out, err := exec.Command("ip", "link", "set", "lo", "up").CombinedOutput()
+		if err != nil {
+			done <- fmt.Errorf("ip link set lo up: %w: %s", err, out)
+			return
+		}
+		done <- do()
 	}()
 	return <-done
 }
@@ -68,9 +76,6 @@ type balanced struct {
 }
 
 func (b *bench) starvedCluster() error {
-	if out, err := exec.Command("ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
-		return fmt.Errorf("ip link set lo up: %w: %s", err, out)
-	}
 	c, err := b.startBalanced()
 	if c != nil {
 		defer c.end()
