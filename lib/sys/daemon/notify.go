@@ -101,7 +101,7 @@ func (w *Watchdog) run(ctx context.Context, every time.Duration) {
 			w.log.Error("a worker is stuck", "workers", names)
 		}
 		logged = names
-		if wait.Sleep(ctx, every) != nil {
+		if wait.Sleep(ctx, wait.Beat(every)) != nil {
 			return
 		}
 	}

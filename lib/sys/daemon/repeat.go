@@ -28,8 +28,8 @@ func Repeat(ctx context.Context, log *slog.Logger, failure string, pause Pause, 
 // Pause returns how long to wait after a round of work that has ended with err.
 type Pause func(err error) time.Duration
 
-// Every always waits for d.
-func Every(d time.Duration) Pause { return func(error) time.Duration { return d } }
+// Every repeats at the interval d, together with the other polls of the process; see wait.Beat.
+func Every(d time.Duration) Pause { return func(error) time.Duration { return wait.Beat(d) } }
 
 // About waits for d with some jitter, so that servers do not act in step.
 func About(d time.Duration) Pause { return func(error) time.Duration { return wait.Jitter(d) } }
