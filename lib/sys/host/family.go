@@ -34,7 +34,9 @@ type Family struct {
 }
 
 // Families returns all families. The first one stands for unknown distributions.
-func Families() []*Family { return []*Family{debian(), enterpriseLinux()} }
+func Families() []*Family { return slices.Clone(families()) }
+
+var families = sync.OnceValue(func() []*Family { return []*Family{debian(), enterpriseLinux()} })
 
 // Program is a program that packages of the distribution bring.
 type Program string

@@ -3,6 +3,7 @@ package host
 import (
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 )
 
 // Paths holds the paths of iwx's files on a server. No other code spells them.
@@ -86,6 +87,18 @@ func At(root string) Paths {
 	if root == "/" {
 		root = ""
 	}
+	paths := lastPaths.Load()
+	if paths == nil || paths.Root != root {
+		paths = new(pathsAt(root))
+		lastPaths.Store(paths)
+	}
+	return *paths
+}
+
+// lastPaths is the last result of At. A program has one root, and its polls ask for the paths all the time.
+var lastPaths atomic.Pointer[Paths]
+
+func pathsAt(root string) Paths {
 	at := func(elem ...string) string {
 		return filepath.Join(append([]string{root, "/"}, elem...)...)
 	}
