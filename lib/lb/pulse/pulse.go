@@ -20,9 +20,6 @@ import (
 	"strings"
 
 	"iwx/lib/lb/health"
-
-	"github.com/mdlayher/netlink"
-	"golang.org/x/sys/unix"
 )
 
 // Watch lists the ports and the virtual addresses that a pulse is about.
@@ -51,7 +48,7 @@ type Reader struct {
 // Close closes the connection to the kernel. The Reader can be used again.
 func (r *Reader) Close() {
 	if r.sockets != nil {
-		r.sockets.conn.Close()
+		r.sockets.close()
 		r.sockets = nil
 	}
 	r.queues = nil
@@ -76,11 +73,10 @@ func (r *Reader) Read(w Watch) (p health.Pulse, err error) {
 // listening returns the sockets that listen at one of the ports, and reads their queues.
 func (r *Reader) listening(ports []uint16) (list []netip.AddrPort, err error) {
 	if r.sockets == nil {
-		conn, err := netlink.Dial(unix.NETLINK_SOCK_DIAG, nil)
+		r.sockets, err = openSockets()
 		if err != nil {
-			return nil, fmt.Errorf("sock_diag: %w", err)
+			return nil, err
 		}
-		r.sockets = &sockets{conn: conn}
 	}
 	queued := map[uint16]bool{}
 	err = r.sockets.eachListener(func(at netip.AddrPort, queue uint32) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"syscall"
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
@@ -14,12 +15,14 @@ import (
 
 // From the kernel's linux/inet_diag.h, sock_diag.h and net/tcp_states.h.
 const (
+	tcpDiagGetSock   = 18
 	sockDiagByFamily = 20
 	tcpEstablished   = 1
 	tcpFinWait1      = 4
 	tcpCloseWait     = 8
 	tcpListen        = 10
 	requestSize      = 56 // struct inet_diag_req_v2
+	anyRequestSize   = 60 // struct inet_diag_req
 	answerSize       = 72 // struct inet_diag_msg
 	attrV6Only       = 11 // INET_DIAG_SKV6ONLY
 )
@@ -32,9 +35,20 @@ const dumpTries = 3
 
 // sockets asks the kernel for TCP sockets.
 type sockets struct {
-	conn   *netlink.Conn
-	queued map[byte]bool // the families in which connections waited at the last call of eachListener
+	descriptor int           // It blocks, since the kernel answers at once, and Go's poller would cost more than the answer.
+	buffer     []byte        // for one datagram
+	queued     map[byte]bool // the families in which connections waited at the last call of eachListener
 }
+
+func openSockets() (*sockets, error) {
+	descriptor, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, unix.NETLINK_SOCK_DIAG)
+	if err != nil {
+		return nil, fmt.Errorf("sock_diag: %w", err)
+	}
+	return &sockets{descriptor: descriptor, buffer: make([]byte, 32<<10)}, nil
+}
+
+func (s *sockets) close() { unix.Close(s.descriptor) }
 
 // diagMessage is a struct inet_diag_msg, decoded.
 type diagMessage struct {
@@ -50,7 +64,7 @@ type diagMessage struct {
 // connections that wait there. It calls found twice for a socket of both families.
 func (s *sockets) eachListener(found func(at netip.AddrPort, queue uint32)) error {
 	s.queued = map[byte]bool{}
-	return s.each(1<<tcpListen, families(), func(k diagMessage) {
+	return s.each(1<<tcpListen, []byte{unix.AF_UNSPEC}, func(k diagMessage) {
 		s.queued[k.family] = s.queued[k.family] || k.queue > 0
 		found(k.at, k.queue)
 		if k.both {
@@ -72,12 +86,12 @@ func (s *sockets) waiting(found func(port uint16, cookie uint64)) error {
 
 // Connections counts the TCP connections that may still have something to send, by their local address.
 func Connections() (map[netip.AddrPort]int, error) {
-	conn, err := netlink.Dial(unix.NETLINK_SOCK_DIAG, nil)
+	s, err := openSockets()
 	if err != nil {
-		return nil, fmt.Errorf("sock_diag: %w", err)
+		return nil, err
 	}
-	defer conn.Close()
-	s, open := sockets{conn: conn}, map[netip.AddrPort]int{}
+	defer s.close()
+	open := map[netip.AddrPort]int{}
 	return open, s.each(1<<tcpEstablished|1<<tcpFinWait1|1<<tcpCloseWait, families(), func(k diagMessage) { open[k.at]++ })
 }
 
@@ -94,27 +108,68 @@ func (s *sockets) each(states uint32, families []byte, found func(diagMessage)) 
 		if err != nil {
 			return fmt.Errorf("sock_diag: %w", err)
 		}
-		for _, m := range list {
-			if k, ok := parse(m.Data); ok && m.Header.Type == sockDiagByFamily {
-				found(k)
-			}
+		for _, k := range list {
+			found(k)
 		}
 	}
 	return nil
 }
 
-// dump returns the kernel's answers for the sockets of a family in one of the states.
-func (s *sockets) dump(family byte, states uint32) ([]netlink.Message, error) {
-	request := make([]byte, requestSize)
-	request[0], request[1] = family, unix.IPPROTO_TCP
-	binary.NativeEndian.PutUint32(request[4:], states)
-	list, err := s.conn.Execute(netlink.Message{
-		Header: netlink.Header{Type: sockDiagByFamily, Flags: netlink.Request | netlink.Dump}, Data: request,
-	})
-	if slices.ContainsFunc(list, func(m netlink.Message) bool { return m.Header.Flags&netlink.DumpInterrupted != 0 }) {
-		err = errInterrupted
+// dumpRequest returns the request for the sockets of a family in one of the states. Only the older kind of request takes
+// AF_UNSPEC, for which the kernel walks its table once instead of twice.
+func dumpRequest(family byte, states uint32) []byte {
+	kind, size, statesAt := uint16(sockDiagByFamily), requestSize, 4
+	if family == unix.AF_UNSPEC {
+		kind, size, statesAt = tcpDiagGetSock, anyRequestSize, 52
 	}
-	return list, err
+	native := binary.NativeEndian
+	message := make([]byte, unix.SizeofNlMsghdr+size)
+	native.PutUint32(message, uint32(len(message)))
+	native.PutUint16(message[4:], kind)
+	native.PutUint16(message[6:], unix.NLM_F_REQUEST|unix.NLM_F_DUMP)
+	request := message[unix.SizeofNlMsghdr:]
+	native.PutUint32(request[statesAt:], states)
+	if family != unix.AF_UNSPEC {
+		request[0], request[1] = family, unix.IPPROTO_TCP
+	}
+	return message
+}
+
+// dump returns the sockets of a family in one of the states.
+func (s *sockets) dump(family byte, states uint32) (list []diagMessage, err error) {
+	if _, err := unix.Write(s.descriptor, dumpRequest(family, states)); err != nil {
+		return nil, err
+	}
+	var interrupted error
+	for {
+		size, err := unix.Read(s.descriptor, s.buffer)
+		if err != nil {
+			return nil, err
+		}
+		messages, err := syscall.ParseNetlinkMessage(s.buffer[:size])
+		if err != nil {
+			return nil, err
+		}
+		for _, m := range messages {
+			if m.Header.Flags&unix.NLM_F_DUMP_INTR != 0 {
+				interrupted = errInterrupted
+			}
+			if m.Header.Type == unix.NLMSG_DONE || m.Header.Type == unix.NLMSG_ERROR {
+				return list, cmp.Or(errorIn(m.Data), interrupted)
+			}
+			if k, ok := parse(m.Data); ok {
+				list = append(list, k)
+			}
+		}
+	}
+}
+
+// errorIn returns the error in the last message of a dump, which begins with a negative errno or 0.
+func errorIn(body []byte) error {
+	if len(body) < 4 || binary.NativeEndian.Uint32(body) == 0 {
+		return nil
+	}
+	return unix.Errno(-int32(binary.NativeEndian.Uint32(body)))
 }
 
 // parse reads a struct inet_diag_msg. Ports and addresses are in network order.

@@ -50,7 +50,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 	defer w.reader.Close()
 	w.tries = wait.Backoff{First: time.Second, Max: 10 * time.Second}
 	failing := "" // the error that was last logged
-	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; pause = wait.PollInterval(pause, w.took) {
+	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; pause = wait.PollInterval(wait.Beat(pause), w.took) {
 		if w.Alive != nil {
 			w.Alive()
 		}
@@ -81,7 +81,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 // report it backs off, and returns nil without reporting; w.last is nil until a report succeeds.
 func (w *Watcher) readAndReport(ctx context.Context) error {
 	// Refresh the list of ports and addresses to watch.
-	if w.asked.IsZero() || w.Now().Sub(w.asked) >= askEvery {
+	if w.asked.IsZero() || w.Now().Sub(w.asked) >= askEvery-readEvery/2 {
 		watch, err := w.Watch(ctx)
 		if err != nil {
 			return err
