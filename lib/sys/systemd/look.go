@@ -98,6 +98,29 @@ func connect(ctx context.Context) (*dbus.Conn, error) {
 	return bus, nil
 }
 
+// activeStates returns the ActiveState of each unit, without starting a program. A name without a type is a service's.
+func activeStates(ctx context.Context, units []string) (states []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
+	bus, err := connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer bus.Close()
+	var names []string
+	for _, name := range units {
+		if !strings.Contains(name, ".") {
+			name += ".service"
+		}
+		names = append(names, name)
+	}
+	list, err := bus.ListUnitsByNamesContext(ctx, names)
+	for _, status := range list {
+		states = append(states, status.ActiveState)
+	}
+	return states, err
+}
+
 // IsWanted reports whether another unit starts this one, because it is enabled or a generator says so. It only reads
 // the links below root.
 func IsWanted(root, unit string) bool {

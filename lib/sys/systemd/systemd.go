@@ -98,8 +98,11 @@ func IsActive(ctx context.Context, units ...string) (bool, error) {
 
 // Failed returns those of the units that have crashed or could not start. One that was stopped cleanly is not among them.
 func Failed(ctx context.Context, units ...string) (failed []string) {
-	out, _, _ := systemctl(ctx, "show --value --property=ActiveState", units...)
-	states := strings.Fields(out)
+	states, err := activeStates(ctx, units)
+	if err != nil {
+		out, _, _ := systemctl(ctx, "show --value --property=ActiveState", units...)
+		states = strings.Fields(out)
+	}
 	for i, unit := range units {
 		if i < len(states) && states[i] == "failed" {
 			failed = append(failed, unit)
