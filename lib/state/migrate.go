@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 )
 
@@ -90,12 +91,20 @@ func (s *Store) migrate(ctx context.Context) error {
 // without waiting, so that a copy of the file alone is nearly current. It does
 // nothing if nothing was committed since the last time.
 func (s *Store) Checkpoint(ctx context.Context) error {
+	stamp := atomicfile.Stamp(s.names[0] + "-wal")
+	if stamp == s.checkpointed.Load() {
+		return s.explain(s.Check())
+	}
 	c, err := s.connect(ctx)
 	if err != nil {
 		return s.explain(err)
 	}
 	defer c.close()
-	_, err = c.raw.ExecContext(ctx, "PRAGMA wal_checkpoint(PASSIVE)")
+	var busy, pages, copied int
+	err = (&tx{ctx: ctx, conn: c}).row("PRAGMA wal_checkpoint(PASSIVE)", nil, []any{&busy, &pages, &copied})
+	if err == nil && busy == 0 && copied == pages {
+		s.checkpointed.Store(stamp)
+	}
 	return s.explainWrite(err)
 }
 

@@ -52,6 +52,8 @@ type Store struct {
 	idle    idleConns
 	commits atomic.Int64 // of this process
 
+	checkpointed atomic.Value // the stamp of the write-ahead log at the last complete checkpoint
+
 	mu      sync.Mutex
 	pending []*write // writers that wait for the next commit
 	leading bool     // one of them is committing for the others
