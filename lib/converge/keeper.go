@@ -18,6 +18,9 @@ const (
 // Keeper keeps a server converged to its profile while its daemon runs. It is safe for
 // concurrent use.
 type Keeper struct {
+	// OnChange is called when Desired or Status has changed. It must neither block nor call the keeper.
+	OnChange func()
+
 	converger *Converger
 	wake      wait.Signal // starts a check
 	changed   wait.Signal
@@ -39,7 +42,7 @@ func NewKeeper(ctx context.Context, c *Converger) (*Keeper, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Keeper{converger: c, wake: wait.NewSignal(), changed: wait.NewSignal(), failures: retryWaits(),
+	return &Keeper{OnChange: func() {}, converger: c, wake: wait.NewSignal(), changed: wait.NewSignal(), failures: retryWaits(),
 		status: saved.Latest(), version: cmp.Or(saved.Desired.Version, None), desired: saved.Desired.Items}, nil
 }
 
@@ -78,6 +81,7 @@ func (k *Keeper) Receive(rev *Revision) {
 	case rev != nil && rev.Version != k.version:
 		k.received, k.version, k.desired, k.status.Desired = rev, rev.Version, rev.Items, rev.Version
 		k.changed.Set()
+		k.OnChange()
 		if k.cancel != nil {
 			k.cancel()
 		}
@@ -181,6 +185,7 @@ func (k *Keeper) check(ctx context.Context, scope scope) error {
 	if !status.equal(&k.status) {
 		k.status = status
 		k.changed.Set()
+		k.OnChange()
 	}
 	return err
 }

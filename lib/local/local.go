@@ -159,35 +159,30 @@ func (s *Server) KeepState(ctx context.Context, log *slog.Logger, now func() tim
 		}
 		defer rescuer.Close()
 	}
-	check, checkpoint := time.NewTicker(checkEvery), time.NewTicker(checkpointEvery)
-	defer check.Stop()
-	defer checkpoint.Stop()
 	failed := false // the last checkpoint has failed, which is logged once
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-check.C:
-			if err := s.Store.Check(); err != nil {
-				if !rescue {
-					return err
-				}
-				switch path, rescueErr := rescuer.Rescue(ctx, now()); {
-				case rescueErr != nil:
-					log.Error("cannot save a copy of the lost state", "error", rescueErr)
-				case path != "":
-					log.Warn("saved a copy of the lost state", "file", path)
-				}
+	for round := 1; wait.Sleep(ctx, wait.Beat(checkEvery)) == nil; round++ {
+		if err := s.Store.Check(); err != nil {
+			if !rescue {
 				return err
 			}
-		case <-checkpoint.C:
-			err := s.Store.Checkpoint(ctx)
-			if err != nil && !failed && ctx.Err() == nil {
-				log.Error("cannot checkpoint the state's write-ahead log", "error", err)
+			switch path, rescueErr := rescuer.Rescue(ctx, now()); {
+			case rescueErr != nil:
+				log.Error("cannot save a copy of the lost state", "error", rescueErr)
+			case path != "":
+				log.Warn("saved a copy of the lost state", "file", path)
 			}
-			failed = err != nil
+			return err
 		}
+		if round%int(checkpointEvery/checkEvery) != 0 {
+			continue
+		}
+		err := s.Store.Checkpoint(ctx)
+		if err != nil && !failed && ctx.Err() == nil {
+			log.Error("cannot checkpoint the state's write-ahead log", "error", err)
+		}
+		failed = err != nil
 	}
+	return nil
 }
 
 // IsManager reports whether this server is the cluster manager.

@@ -21,34 +21,45 @@ import (
 	"iwx/lib/ops/sites/upkeep"
 	"iwx/lib/ops/status"
 	"iwx/lib/ops/takeover/handover"
+	"iwx/lib/site/selftest"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/reserve"
 	"iwx/lib/sys/systemd"
 )
 
-// This file lists what the daemon runs. The duties are started in this order, each in its own goroutine, and none waits
-// for an earlier one. They are all stopped together. Whatever must be finished before they start is in serve.
+// This file lists what the daemon runs, and when; needs.go defines the conditions. The duties are started in this order,
+// each in its own goroutine, and none waits for an earlier one. They are all stopped together. Whatever must be finished
+// before they start is in serve.
 
 // duty is work with a loop of its own. An error from run ends the daemon.
 func duty(name string, run func(context.Context) error) daemon.Member {
 	return daemon.Member{Name: name, Run: run}
 }
 
-// periodic calls do at the start and after each pause. An error or a panic is only logged, under the message failure.
-func (d *daemonBase) periodic(name string, pause daemon.Pause, do func(context.Context) error, failure string) daemon.Member {
-	return duty(name, func(ctx context.Context) error { return daemon.Repeat(ctx, d.log, failure, pause, do) })
+// when is a duty that starts when it is needed, and again if it has returned; see daemon.Gate.Run.
+func (d *daemonBase) when(name string, needed daemon.Need, run func(context.Context) error) daemon.Member {
+	return duty(name, func(ctx context.Context) error { return d.gate.Run(ctx, needed, run) })
 }
+
+// periodic calls do after each pause while it is needed; see daemon.Gate.Repeat. An error or a panic is only logged, under
+// the message failure.
+func (d *daemonBase) periodic(name string, needed daemon.Need, pause daemon.Pause, do func(context.Context) error, failure string) daemon.Member {
+	return duty(name, func(ctx context.Context) error { return d.gate.Repeat(ctx, d.log, failure, needed, pause, do) })
+}
+
+// eachSecond is the usual pause of a check that has no event.
+var eachSecond = daemon.Every(time.Second).OnError(time.Minute)
 
 // watchWeb returns the duty that notices a web server that has stopped answering. changed may be nil.
 func (d *daemonBase) watchWeb(changed func()) daemon.Member {
 	web := &upkeep.WebWatcher{Server: d.Server, Log: d.log, Changed: changed}
-	return d.periodic("web server", daemon.Every(time.Second).OnError(time.Minute), web.Check, "cannot check the web server")
+	return d.periodic("web server", d.hasSites, eachSecond, web.Check, "cannot check the web server")
 }
 
 // watchBlocks returns the duty that finds the virtual hosts that behave differently behind the balancer. changed may be nil.
 func (d *daemonBase) watchBlocks(changed func()) daemon.Member {
 	blocks := &upkeep.BlockWatcher{Server: d.Server, Log: d.log, Keeper: d.keeper, Changed: changed}
-	return d.periodic("virtual hosts", daemon.Every(time.Second).OnError(time.Minute), blocks.Check, "cannot check the virtual hosts")
+	return d.periodic("virtual hosts", d.isBehindProxy, eachSecond, blocks.Check, "cannot check the virtual hosts")
 }
 
 // watchServices returns the duty that notices the services that are down. switching and changed may be nil.
@@ -60,7 +71,7 @@ func (d *daemonBase) watchServices(switching func() bool, changed func()) daemon
 		Server: d.Server, Log: d.log, Profile: d.keeper, Switching: switching, Changed: changed,
 		Look: systemd.Look, LastError: systemd.LastError,
 	}
-	return d.periodic("services", daemon.Pause(watcher.Pause).OnError(time.Minute), watcher.Check, "cannot check the services")
+	return d.periodic("services", always, daemon.Pause(watcher.Pause).OnError(time.Minute), watcher.Check, "cannot check the services")
 }
 
 // duties returns what the manager runs.
@@ -69,50 +80,53 @@ func (m *managerDaemon) duties() []daemon.Member {
 	bans := &balancer.BanExpiry{Server: s, Cluster: known, Switching: switching}
 	primary := &handover.Primary{Server: s, Log: log, Rules: m.rules, Cluster: known, Role: m.role}
 	page := &upkeep.SelfTestPage{Server: s, Tester: m.selfTest, Cluster: known, Members: m.rules.Members, Switching: switching}
+	readiness := &balancer.Readiness{Server: s, Log: log, Keeper: m.keeper, Mounts: m.mounts.Health}
 	askParents := func(ctx context.Context) error { return dnsops.AskParents(ctx, s) }
 	endLockGrace := func(context.Context) error {
-		if s.LatestConfig().Storage.Server != "" { // Another server exports the shares.
+		if !m.exportsShares() {
 			return nil
 		}
 		return storage.EndLockGrace(filepath.Join("/", s.Root))
 	}
+	callNodes := func(ctx context.Context) error { return m.purges.CallNodes(ctx, m.rules.Members) }
+	guardMail := func(ctx context.Context) error { return mailserver.RunGuard(ctx, s.Root, m.rules.Guard) }
 	return append([]daemon.Member{
 		duty("api", m.front.Serve),
 		duty("iwx-api", m.front.Run),
 		duty("channels", m.serveChannels),
-		duty("purge relay", func(ctx context.Context) error { return m.purges.CallNodes(ctx, m.rules.Members) }),
-		m.periodic("bans", daemon.Every(2*time.Second), bans.Lift, "cannot lift expired bans"),
+		m.when("purge relay", m.hasSites, callNodes),
+		m.periodic("bans", m.hasBans, daemon.Every(2*time.Second), bans.Lift, "cannot lift expired bans"),
 		duty("members", m.front.Follow),
 		duty("watch", m.watch),
 		duty("database accounts", (&database.Admitter{Server: s, Log: log, Rules: m.rules}).Run),
-		duty("query limit", (&database.QueryLimiter{Server: s, Log: log}).Run),
+		m.when("query limit", m.hasDatabases, (&database.QueryLimiter{Server: s, Log: log}).Run),
 		duty("pools", m.pools.Run),
 		duty("jobs", m.jobs.Run),
-		duty("mail guard", func(ctx context.Context) error { return mailserver.RunGuard(ctx, s.Root, m.rules.Guard) }),
+		m.when("mail guard", m.hasMail, guardMail),
 		duty("mail routes", m.routes.Run),
-		m.periodic("spam training", daemon.Every(2*time.Minute), m.role.SaveTraining, "cannot save the spam filter's training"),
+		m.periodic("spam training", always, daemon.Every(2*time.Minute), m.role.SaveTraining, "cannot save the spam filter's training"),
 		duty("lease", func(ctx context.Context) error { return m.jobs.RenewLease(ctx, m.rules) }),
 		duty("mounts", m.mounts.Run),
 		duty("certificates", m.renewer.Run),
-		m.periodic("DS records", daemon.About(time.Hour), askParents, "cannot look up DS records"),
+		m.periodic("DS records", always, daemon.About(time.Hour), askParents, "cannot look up DS records"),
 		duty("site cleanup", m.renewer.Tidy),
-		m.periodic("traffic", daemon.About(trafficEvery), m.traffic.Count, "cannot count site requests"),
+		m.periodic("traffic", always, daemon.About(trafficEvery), m.traffic.Count, "cannot count site requests"),
 		duty("disk usage", (&disk.Meter{Server: s, Log: log, Promoting: handover.Promoting}).Run),
-		duty("changes", m.shares.Watch),
-		m.periodic("flush", daemon.Every(time.Second).OnError(time.Minute), m.shares.Flush, "cannot write the shares to disk"),
-		m.periodic("lock grace", daemon.Every(time.Second).OnError(time.Minute), endLockGrace, "cannot end the grace period of lockd"),
+		m.when("changes", m.hasStandby, m.shares.Watch),
+		m.periodic("flush", m.hasStandby, eachSecond, m.shares.Flush, "cannot write the shares to disk"),
+		m.periodic("lock grace", m.exportsShares, eachSecond, endLockGrace, "cannot end the grace period of lockd"),
 		duty("first backup", m.backup.Run),
 		duty("another manager", m.lookout.Run),
 		duty("primary", primary.KeepWritable),
 		duty("health", primary.Monitor),
 		duty("shutdown", (&handover.Announcer{Sandboxed: s.Sandboxed(), Log: log, Keeper: m.keeper}).Run),
 		duty("alerts", status.ManagerAlerter(s, log, m.rules.Members, switching).Run),
-		duty("self-test", m.selfTest.Run),
+		m.periodic("self-test", m.hasSelfTest, daemon.Every(selftest.Every), m.selfTest.Check, "cannot run the self-test"),
 		m.watchServices(switching, nil),
 		m.watchWeb(nil),
 		m.watchBlocks(nil),
-		m.periodic("self-test page", daemon.Every(time.Second), page.Update, "cannot set up the self-test"),
-		duty("readiness", (&balancer.Readiness{Server: s, Log: log, Keeper: m.keeper, Mounts: m.mounts.Health}).Run),
+		m.periodic("self-test page", m.hasSelfTestPage, daemon.Every(time.Second), page.Update, "cannot set up the self-test"),
+		m.when("readiness", m.hasEndpoint, readiness.Run),
 	}, m.commonDuties()...)
 }
 
@@ -122,25 +136,26 @@ const trafficEvery = 5 * time.Minute
 // duties returns what a node runs.
 func (n *nodeDaemon) duties() []daemon.Member {
 	s, log := n.Server, n.log
+	readiness := &balancer.Readiness{Server: s, Log: log, Keeper: n.keeper, Mounts: n.mounts.Health, HasBaseline: n.hasBaseline}
 	return append([]daemon.Member{
 		duty("replay", n.replayer.Run),
 		duty("fetch", n.fetcher.Run),
 		duty("report", n.reporter.Run),
 		duty("mounts", n.mounts.Run),
-		duty("self-test", n.selfTest.Run),
+		n.periodic("self-test", n.hasSelfTest, daemon.Every(selftest.Every), n.selfTest.Check, "cannot run the self-test"),
 		n.watchServices(nil, n.replayer.WakeReporter),
 		n.watchWeb(n.replayer.WakeReporter),
 		n.watchBlocks(n.replayer.WakeReporter),
 		duty("pulse", n.pulse.Run),
 		duty("sites", n.sites.Run),
-		duty("readiness", (&balancer.Readiness{Server: s, Log: log, Keeper: n.keeper, Mounts: n.mounts.Health, HasBaseline: n.hasBaseline}).Run),
+		n.when("readiness", n.hasEndpoint, readiness.Run),
 		duty("wake", n.wake),
 		duty("tell", n.showStatus),
 		duty("path tests", n.pathTests.Run), // for a manager of version 0.1
 		duty("jobs", n.jobs.Run),
 		duty("channel", n.serveChannel),
 		duty("logs", n.logs.Run), // for a manager of version 0.1
-		duty("mail guard", (&mailnode.Guard{Server: s, Log: log, Creds: n.certificate.Creds}).Run),
+		n.when("mail guard", n.hasMail, (&mailnode.Guard{Server: s, Log: log, Creds: n.certificate.Creds}).Run),
 		duty("mail limits", n.mailLoad.Run),
 		duty("traffic", func(ctx context.Context) error {
 			if n.replayer.WaitLoaded(ctx) != nil { // The counter needs the epoch.
@@ -150,14 +165,13 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		}),
 		duty("facts", n.facts.Run),
 
-		// These are the standby's. Every node starts them, since its profile can make it the standby at any time. The
-		// witness takes part in "failover" too.
-		duty("mirror", n.copier.CopyFiles),
-		n.periodic("replica", daemon.Every(5*time.Second), n.copier.ResumeReplica, "cannot resume the replica"),
-		n.periodic("relay logs", daemon.Every(time.Second).OnError(time.Minute), replication.ReplicaOf(s).KeepRelayLogs, "cannot keep the relay logs"),
-		duty("new mail", n.copier.CopyNewMail),
+		// These are the standby's. The witness takes part in "failover" too, and every node reports whether it could.
+		n.when("mirror", n.isStandby, n.copier.CopyFiles),
+		n.periodic("replica", n.hasReplica, daemon.Every(5*time.Second), n.copier.ResumeReplica, "cannot resume the replica"),
+		n.periodic("relay logs", n.hasReplica, eachSecond, replication.ReplicaOf(s).KeepRelayLogs, "cannot keep the relay logs"),
+		n.when("new mail", n.isStandby, n.copier.CopyNewMail),
 		duty("failover", n.sentry.Run),
-		duty("fence test", n.sentry.TestFence),
+		n.when("fence test", n.hasFenceToTest, n.sentry.TestFence),
 
 		duty("alerts", n.sentry.Alerter().Run),
 		duty("leave", n.departure.Run),
@@ -173,15 +187,15 @@ func (d *daemonBase) commonDuties() []daemon.Member {
 		duty("state", func(ctx context.Context) error { return s.KeepState(ctx, log, s.Now, local.Rescue) }),
 		daemon.Reloader(log, d.reload),
 		duty("renew", d.certificate.Run),
-		d.periodic("prune", daemon.Every(time.Hour), (&local.Pruner{Server: s, Log: log}).Prune, "cannot remove old history"),
+		d.periodic("prune", always, daemon.Every(time.Hour), (&local.Pruner{Server: s, Log: log}).Prune, "cannot remove old history"),
 		duty("profile", d.keeper.Run),
 		duty("reloads", d.reloader.Run),
-		d.periodic("old processes", daemon.Every(time.Second).OnError(10*time.Second), d.reloader.EndOld, "cannot end old web server processes"),
-		d.periodic("units", daemon.Every(time.Second).OnError(time.Minute), units.Check, "cannot run the PHP of sites"),
+		d.periodic("old processes", d.reloader.KnowsWebServer, daemon.Every(time.Second).OnError(10*time.Second), d.reloader.EndOld, "cannot end old web server processes"),
+		d.periodic("units", d.hasSites, eachSecond, units.Check, "cannot run the PHP of sites"),
 		duty("shutdown guard", d.guard.Run),
-		duty("purges", d.purges.Listen),
-		d.periodic("pipes", daemon.Every(time.Second), pipes.Check, "cannot unblock web server workers"),
-		d.periodic("packages", daemon.Every(5*time.Second), (&maintenance.Watcher{Paths: s.Paths}).Check, "cannot check for replaced code"),
+		d.when("purges", d.hasSites, d.purges.Listen),
+		d.periodic("pipes", d.hasSites, daemon.Every(time.Second), pipes.Check, "cannot unblock web server workers"),
+		d.periodic("packages", always, daemon.Every(5*time.Second), (&maintenance.Watcher{Paths: s.Paths}).Check, "cannot check for replaced code"),
 	}
 	if s.Sandboxed() {
 		return list

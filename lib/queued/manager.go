@@ -210,7 +210,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 		return err
 	}
 	defer version.Close()
-	poll, sweep := time.NewTimer(pollEvery), time.NewTicker(sweepEvery)
+	poll, sweep := time.NewTimer(pollEvery), time.NewTimer(sweepEvery)
 	defer poll.Stop()
 	defer sweep.Stop()
 	tries := wait.Backoff{First: pollEvery, Max: 20 * time.Second}
@@ -228,6 +228,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 			return nil
 		case <-sweep.C:
 			_ = daemon.Try(ctx, m.log, "cannot record which nodes are not responding", m.rules.Sweep)
+			sweep.Reset(wait.Beat(sweepEvery))
 			continue
 		case <-m.waker.C:
 		case <-poll.C:
@@ -266,7 +267,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 			poll.Reset(tries.Failed(took))
 		} else {
 			tries.Reset()
-			poll.Reset(wait.PollInterval(pollEvery, took))
+			poll.Reset(wait.PollInterval(wait.Beat(pollEvery), took))
 		}
 	}
 }
@@ -274,6 +275,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 // applyChange brings the daemon up to date after a change of the state.
 func (m *managerDaemon) applyChange(ctx context.Context) error {
 	m.showStatus()
+	m.gate.Notify()
 	m.renewer.Changed.Set()
 	m.routes.Notice()
 	return errors.Join(m.served.Write(m.rules.Head()), m.finishMove(ctx), m.profiles.UpdateOwn(ctx), m.certificate.Reload(ctx))

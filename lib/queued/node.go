@@ -239,7 +239,7 @@ func (n *nodeDaemon) showStatus(ctx context.Context) error {
 			daemon.Status(text)
 			shown = text
 		}
-		if wait.Sleep(ctx, statusEvery) != nil {
+		if wait.Sleep(ctx, wait.Beat(statusEvery)) != nil {
 			return nil
 		}
 	}

@@ -88,6 +88,7 @@ type daemonBase struct {
 	panics   *panics.Counter
 	waker    *daemon.Waker
 	lock     io.Closer
+	gate     daemon.Gate
 
 	certificate *local.CertificateKeeper
 	keeper      *converge.Keeper
@@ -140,8 +141,9 @@ func begin(c *cli.Context, s *local.Server) (*daemonBase, error) {
 		d.end()
 		return nil, err
 	}
+	d.keeper.OnChange = d.gate.Notify
 	d.mounts = desired.NewWatcher(s.Store, c.Now, d.log)
-	d.reloader = &reload.Reloader{Server: s, Log: d.log, Keeper: d.keeper, Turns: turns}
+	d.reloader = &reload.Reloader{Server: s, Log: d.log, Keeper: d.keeper, Turns: turns, Requested: d.gate.Notify}
 	d.purges = &purge.Relay{Server: s, Log: d.log}
 	d.selfTest = &upkeep.SelfTester{Server: s, Log: d.log, Keeper: d.keeper, Mounts: d.mounts.Health}
 	d.guard = &maintenance.Guard{Server: s, Log: d.log}
@@ -163,6 +165,7 @@ func (d *daemonBase) configure(config conf.Config) error {
 		return err
 	}
 	d.SetLatestConfig(config)
+	d.gate.Notify()
 	return nil
 }
 

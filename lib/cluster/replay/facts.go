@@ -60,7 +60,7 @@ func (f *FactWatcher) read() {
 
 // Run looks for changes until ctx ends.
 func (f *FactWatcher) Run(ctx context.Context) error {
-	for wait.Sleep(ctx, 10*time.Second) == nil {
+	for wait.Sleep(ctx, wait.Beat(10*time.Second)) == nil {
 		f.read()
 	}
 	return nil

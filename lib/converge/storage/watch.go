@@ -126,7 +126,7 @@ func (w *Watcher) Once(ctx context.Context) time.Duration {
 		return w.tries.Failed(took)
 	}
 	w.tries.Reset()
-	return wait.PollInterval(checkEvery, took)
+	return wait.PollInterval(wait.Beat(checkEvery), took)
 }
 
 // set stores the results, logs what has changed, and reports whether anything has.

@@ -206,7 +206,7 @@ func (s *Supervisor) unit(ctx context.Context) error {
 		if s.backend.Served() {
 			last = s.Server.Now()
 		}
-		if err := wait.Sleep(ctx, time.Second); err != nil {
+		if err := wait.Sleep(ctx, wait.Beat(time.Second)); err != nil {
 			return err
 		}
 	}

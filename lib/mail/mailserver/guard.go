@@ -47,7 +47,7 @@ func GuardEndpoints(root string) (at guard.Endpoints) {
 func RunGuard(ctx context.Context, root string, service *guard.Service) error {
 	const poll = 2 * time.Second
 	reported := ""
-	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; pause = poll {
+	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; pause = wait.Beat(poll) {
 		at := GuardEndpoints(root)
 		if !at.Logins.IsValid() {
 			continue
@@ -55,7 +55,8 @@ func RunGuard(ctx context.Context, root string, service *guard.Service) error {
 		current, stop := context.WithCancel(ctx)
 		go panics.Catch(func() error {
 			defer stop()
-			return wait.Until(current, wait.Every(poll), func() (bool, error) { return GuardEndpoints(root) != at, nil })
+			onBeat := func(time.Duration) time.Duration { return wait.Beat(poll) }
+			return wait.Until(current, onBeat, func() (bool, error) { return GuardEndpoints(root) != at, nil })
 		})
 		if err := service.Serve(current, at); err != nil && ctx.Err() == nil && err.Error() != reported {
 			reported = err.Error()

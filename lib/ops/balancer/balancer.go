@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"reflect"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -59,8 +60,9 @@ type balancer struct {
 	proxy      *haproxy.Engine
 	mounts     *storage.Watcher // this server's own
 	wanted     atomic.Pointer[wanted]
-	dirty      wait.Signal // verdicts have changed
-	status     string      // the last one for systemd
+	dirty      wait.Signal   // verdicts have changed
+	followers  []wait.Signal // are set when wanted changes
+	status     string        // the last one for systemd
 
 	mu     sync.Mutex
 	pulses map[string]timedPulse // the last ones, by server id
@@ -86,6 +88,7 @@ type wanted struct {
 // the reconciler, the control socket and their helpers side by side. The server must be the manager. Run sets
 // level, the level of log, from the settings.
 func Run(c context.Context, s *local.Server, log *slog.Logger, level *slog.LevelVar) error {
+	runtime.GOMAXPROCS(1) // The checks mostly wait. With more threads, waking them costs more than the checks do.
 	b, err := begin(s, log, level)
 	if err != nil {
 		return err
@@ -256,6 +259,9 @@ func (b *balancer) refresh(ctx context.Context, known map[string]health.Verdict)
 	if former := b.wanted.Swap(next); former == nil || !reflect.DeepEqual(former, next) {
 		b.checker.Set(next.targets, known)
 		b.reconciler.Wake()
+		for _, changed := range b.followers {
+			changed.Set()
+		}
 	}
 
 	// Set the line that systemctl status shows.
@@ -320,7 +326,7 @@ func (b *balancer) watch(ctx context.Context) error {
 		}
 		lastRead = current
 		backoff.Reset()
-		poll.Reset(wait.PollInterval(pollEvery, took))
+		poll.Reset(wait.PollInterval(wait.Beat(pollEvery), took))
 	}
 }
 
@@ -331,14 +337,12 @@ func (b *balancer) save(ctx context.Context) error {
 	tries := retryWaits()
 	for pause := saveAfter; ; {
 		worker.Alive()
-		if wait.Sleep(ctx, pause) != nil {
-			return b.write(context.WithoutCancel(ctx))
-		}
-		pause = saveAfter
-		select {
-		case <-b.dirty:
-		default:
+		changed, ended := wait.For(ctx, b.dirty, wait.Beat(daemon.SafetyNet))
+		if !changed && ended == nil {
 			continue
+		}
+		if ended != nil || wait.Sleep(ctx, pause) != nil {
+			return b.write(context.WithoutCancel(ctx))
 		}
 		began := b.Now()
 		err := panics.Try(b.log, "health state update", func() error { return b.write(ctx) })

@@ -87,10 +87,10 @@ type Readiness struct {
 	HasBaseline func() bool // whether the node has replayed the baseline; nil on the manager
 }
 
-// Run updates the endpoint every second until ctx ends, and logs when the result changes.
+// Run updates the endpoint every second for as long as there is one, and logs when the result changes.
 func (r *Readiness) Run(ctx context.Context) error {
 	lastLogged := ""
-	for {
+	for endpoint.Files(r.Server.Health).Wanted() {
 		began := r.Server.Now()
 		var readiness endpoint.Readiness
 		err := panics.Try(r.Log, "readiness check", func() (err error) { readiness, err = r.save(); return err })
@@ -103,10 +103,11 @@ func (r *Readiness) Run(ctx context.Context) error {
 			lastLogged = readiness.Reason
 			r.Log.Info("updated the health endpoint", "unready", lastLogged)
 		}
-		if wait.Sleep(ctx, wait.PollInterval(time.Second, took)) != nil {
-			return nil
+		if wait.Sleep(ctx, wait.PollInterval(wait.Beat(time.Second), took)) != nil {
+			break
 		}
 	}
+	return nil
 }
 
 // save decides whether this server may take traffic, by its profile, its mounts and the baseline,

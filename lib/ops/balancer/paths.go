@@ -135,17 +135,24 @@ const (
 	testEvery  = 30 * time.Second
 	testAgain  = 3 * time.Second // while a result is in doubt
 	rulesEvery = 10 * time.Second
+	settleTime = 250 * time.Millisecond // after a change, which the other servers also have to apply
 )
 
 // repeat calls do whenever the setup or the list of servers changes, and after the pause that do returns.
 func (b *balancer) repeat(name string, do func(context.Context, *wanted) (time.Duration, error)) daemon.Member {
+	changed := wait.NewSignal()
+	b.followers = append(b.followers, changed)
 	return daemon.Member{Name: name, Run: func(ctx context.Context) error {
 		var last *wanted
 		var pause time.Duration
 		same := func(x, y lb.Server) bool { return x.ID == y.ID && slices.Equal(x.Addrs, y.Addrs) }
-		for waited := wait.Stopwatch(); !b.Sandboxed() && wait.Sleep(ctx, pollEvery/2) == nil; {
+		for waited := wait.Stopwatch(); !b.Sandboxed() && wait.Sleep(ctx, settleTime) == nil; {
 			w := b.wanted.Load()
-			if w.switching || waited() < pause && reflect.DeepEqual(last.setup, w.setup) && slices.EqualFunc(last.servers, w.servers, same) {
+			if w.switching {
+				continue
+			}
+			if waited() < pause && reflect.DeepEqual(last.setup, w.setup) && slices.EqualFunc(last.servers, w.servers, same) {
+				_, _ = wait.For(ctx, changed, pause-waited())
 				continue
 			}
 			pause = testEvery

@@ -72,10 +72,12 @@ func (p *RollingPools) Run(ctx context.Context) error {
 	var refreshed time.Time
 	for wait.Sleep(ctx, askEvery) == nil {
 		worker.Alive()
+		changed := p.Rules.Changed()
 		if !p.Rules.Rolling() {
 			p.mu.Lock()
 			p.reportedAt, p.since = time.Time{}, time.Time{}
 			p.mu.Unlock()
+			_, _ = wait.For(ctx, changed, wait.Beat(daemon.SafetyNet))
 			continue
 		}
 		// Refresh now and then without a change too: a time limit may be over.

@@ -26,6 +26,7 @@ func (u Units) load(ctx context.Context, domains []string) error {
 	defer cancel()
 	// The queue ends all processes of a command with it. So where systemd cannot start the daemon, iwx-queued does.
 	if took := wait.Stopwatch(); !u.HasSystemd() && daemon.Alive(u.Reloads) {
+		daemon.Poke(u.Reloads)
 		_ = wait.Soon(ctx, 50*time.Millisecond, func() (bool, error) { return u.WhyStopped() == "" || took() > 30*time.Second, nil })
 	}
 	var answer string

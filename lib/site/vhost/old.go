@@ -53,6 +53,9 @@ func (s *Server) IsCrowded() bool {
 	return err == nil && len(p.old) > 0 && len(p.old) >= s.room(&p).old
 }
 
+// HadOld reports whether the last call of EndOld has found old processes.
+func (s *Server) HadOld() bool { return atomicfile.Exists(s.aging) }
+
 // history is what EndOld remembers between its calls. It is in a file, so that it outlasts the daemon.
 type history struct {
 	Sampled   time.Time         `json:"sampled"`

@@ -20,8 +20,8 @@ import (
 // FreeWorkers frees the workers of Apache that wait for a named pipe of a site, and returns the paths of the
 // pipes. With a pipe that is called .htaccess, a customer could stop all workers for good: each waits in
 // open(2) until somebody writes. FreeWorkers also removes all permissions of the pipe, so that no worker
-// waits there again. nginx does not wait.
-func (s *Server) FreeWorkers() (pipes []string, err error) {
+// waits there again. nginx does not wait. It looks only at the processes that suspect selects.
+func (s *Server) FreeWorkers(suspect func(pid string) bool) (pipes []string, err error) {
 	if s.Syntax != "apache" {
 		return nil, nil
 	}
@@ -34,6 +34,9 @@ func (s *Server) FreeWorkers() (pipes []string, err error) {
 		return nil, err
 	}
 	for _, worker := range workers {
+		if !suspect(worker) {
+			continue
+		}
 		threads, _ := filepath.Glob("/proc/" + worker + "/task/*") // the pattern is valid
 		for _, thread := range threads {
 			path := openedPath(thread)
@@ -50,6 +53,16 @@ func (s *Server) FreeWorkers() (pipes []string, err error) {
 		}
 	}
 	return pipes, nil
+}
+
+// Workers returns the PIDs of the children of the server's main process, or nil if it does not run.
+func (s *Server) Workers() []string {
+	main, err := host.ReadPID(s.belowRoot(s.pid))
+	if err != nil || main == 0 {
+		return nil
+	}
+	workers, _ := workersOf(main) // It may just have ended.
+	return workers
 }
 
 // workersOf returns the PIDs of the children of Apache's main process. While one exits, it may miss another. It

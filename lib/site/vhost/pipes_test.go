@@ -25,7 +25,7 @@ func TestFreeWorkers(t *testing.T) {
 			go func() {
 				defer close(stopped)
 				err := wait.Until(t.Context(), wait.Every(10*time.Millisecond), func() (bool, error) {
-					freed, err := s.FreeWorkers()
+					freed, err := s.FreeWorkers(func(string) bool { return true })
 					pipes = append(pipes, freed...)
 					select {
 					case <-stop:

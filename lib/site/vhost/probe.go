@@ -4,11 +4,14 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/sockets"
 )
 
 const (
@@ -23,6 +26,11 @@ func (s *Server) HasSites() bool { return atomicfile.Exists(s.File(otherNamesFil
 // HasBacklog reports whether visitors are waiting to be accepted right now. That also happens in a healthy server, so it
 // is only a reason to call Probe.
 func (s *Server) HasBacklog() bool {
+	listening, _ := sockets.ListeningTCP()
+	all := processes{listeners: slices.Collect(maps.Values(listening))}
+	if !all.hasBacklog() { // It is the usual case, and spares the search for this server's own listeners.
+		return false
+	}
 	p, _, err := s.listenersOnly()
 	return err == nil && p.hasBacklog()
 }

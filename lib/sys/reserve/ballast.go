@@ -28,7 +28,7 @@ const ballastFiles = 2000
 // Run releases ballast when even the reserved blocks or the inodes run out, and restores it when there is room again,
 // until ctx ends.
 func (b Ballast) Run(ctx context.Context) error {
-	for wait.Sleep(ctx, time.Second) == nil {
+	for wait.Sleep(ctx, wait.Beat(time.Second)) == nil {
 		changed, err := b.adjust()
 		if err != nil {
 			b.Log.Warn("cannot adjust the ballast", "error", err)

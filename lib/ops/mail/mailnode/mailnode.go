@@ -65,7 +65,7 @@ func (w *LoadWatcher) Extend(s *cluster.Status) {
 
 // Run keeps the findings up to date until ctx ends.
 func (w *LoadWatcher) Run(ctx context.Context) error {
-	for round := 0; wait.Sleep(ctx, 10*time.Second) == nil; round++ {
+	for round := 0; wait.Sleep(ctx, wait.Beat(10*time.Second)) == nil; round++ {
 		if before, _ := w.late.Load().(mail.Late); round%12 == 0 { // Listing the queue costs more than the rest.
 			if late := mailserver.ReadLate(ctx, w.Server.Root, before, w.Server.Now()); late != before {
 				w.late.Store(late)

@@ -68,8 +68,8 @@ func (g *Guard) Run(ctx context.Context) error {
 		}
 		g.noteProblem(err)
 		if g.logind != nil {
-			g.logind.AwaitChange(ctx, guardEvery)
-		} else if wait.Sleep(ctx, guardEvery) != nil {
+			g.logind.AwaitChange(ctx, wait.Beat(guardEvery))
+		} else if wait.Sleep(ctx, wait.Beat(guardEvery)) != nil {
 			return nil
 		}
 	}

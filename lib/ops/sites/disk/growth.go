@@ -28,7 +28,7 @@ func Low(server *local.Server) (disk host.Filesystem, low bool) {
 // Await waits until limit has passed or ctx has ended, and returns false. It returns true as soon as a disk has become
 // nearly full, or has lost half of what it had left then, which makes all figures due. last is its state between calls.
 func Await(ctx context.Context, server *local.Server, last *host.Filesystem, limit time.Duration) bool {
-	for waited := wait.Stopwatch(); waited() < limit && wait.Sleep(ctx, 5*time.Second) == nil; {
+	for waited := wait.Stopwatch(); waited() < limit && wait.Sleep(ctx, wait.Beat(5*time.Second)) == nil; {
 		f, low := Low(server)
 		if !low || last.Size == 0 || !last.Full() && (f.Free < last.Free/2 || f.FreeInodes < last.FreeInodes/2) {
 			if *last = f; low {

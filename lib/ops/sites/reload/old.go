@@ -9,10 +9,43 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/site/vhost"
 	"iwx/lib/state"
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/wait"
 )
+
+// KnowsWebServer reports whether iwx reloads a web server here, and so looks after its old processes.
+func (r *Reloader) KnowsWebServer() bool { return r.knowsWeb.Load() }
+
+// workerWatch finds out when a web server may have old processes, without examining any.
+type workerWatch struct {
+	workers         []string
+	changed, looked time.Time
+}
+
+// isLookDue reports whether the processes have to be examined now. Every reload, also one that iwx knows nothing about,
+// starts new workers, and the former ones become old a moment before or after that.
+func (w *workerWatch) isLookDue(servers []*vhost.Server, now time.Time) bool {
+	const moment = 5 * time.Second
+	var workers []string
+	for _, web := range servers {
+		workers = append(workers, web.Workers()...)
+	}
+	if !slices.Equal(workers, w.workers) {
+		w.workers, w.changed = workers, now
+	}
+	due := wait.Since(w.changed, now) < moment || wait.Since(w.looked, now) >= daemon.SafetyNet ||
+		slices.ContainsFunc(servers, (*vhost.Server).HadOld)
+	if due {
+		w.looked = now
+	}
+	return due
+}
 
 // EndOld ends the web servers' old processes that have reached a limit. The daemon calls it every second.
 func (r *Reloader) EndOld(ctx context.Context) error {
+	if !r.workers.isLookDue(vhost.Find(r.Server.Root), r.Server.Now()) {
+		return nil
+	}
 	return r.Limiter().endOld(ctx, func(program string, e vhost.Ending) {
 		r.Log.Warn("cut the open requests of an old web server process", "program", program, "pid", e.PID,
 			"connections", e.Connections, "age", e.Age.Round(time.Second), "reason", e.Reason)

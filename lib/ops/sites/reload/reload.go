@@ -186,7 +186,7 @@ func (l Limiter) Wait(ctx context.Context, kind, name string, request uint64, pa
 // again. It calls tried with the result of each reload.
 func (l Limiter) ReloadDue(ctx context.Context, tried func(state.Reload)) (next time.Duration, err error) {
 	list, err := l.Server.Store.Reloads(ctx)
-	next = maxPause
+	next = wait.Beat(daemon.SafetyNet)
 	for i := range list {
 		r := &list[i]
 		if !r.Pending() {
@@ -201,7 +201,7 @@ func (l Limiter) ReloadDue(ctx context.Context, tried func(state.Reload)) (next 
 				left = turnPause
 			}
 		}
-		next, err = min(next, max(left, duePause)), errors.Join(err, failed)
+		next, err = min(next, max(left, duePause), maxPause), errors.Join(err, failed)
 	}
 	return next, err
 }

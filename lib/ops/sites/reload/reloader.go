@@ -4,7 +4,9 @@ import (
 	"context"
 	"hash/fnv"
 	"log/slog"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"iwx/lib/cluster"
@@ -22,6 +24,11 @@ type Reloader struct {
 	Log    *slog.Logger
 	Keeper *converge.Keeper
 	Turns  *Turns
+
+	Requested func() // is called when a tool has changed a configuration
+
+	knowsWeb atomic.Bool // iwx has reloaded a web server, or is about to
+	workers  workerWatch
 }
 
 // Run serves requests until ctx ends. When a reload starts or stops failing, the profile is checked again to report that.
@@ -42,6 +49,11 @@ func (r *Reloader) Run(ctx context.Context) error {
 	r.Turns.mu.Unlock()
 	for {
 		took := wait.Stopwatch()
+		if !r.knowsWeb.Load() {
+			reloads, _ := r.Server.Store.Reloads(ctx) // ReloadDue reports the error.
+			r.knowsWeb.Store(slices.ContainsFunc(reloads, func(one state.Reload) bool { return one.Kind == cluster.KindWeb }))
+		}
+		r.Requested()
 		if ended := r.Turns.unreported(); ended != nil {
 			r.Turns.Take(ctx, *ended)
 		}
@@ -60,6 +72,9 @@ func (r *Reloader) Run(ctx context.Context) error {
 			})
 			return err
 		})
+		if r.Turns.unreported() != nil {
+			next = min(next, maxPause)
+		}
 		if next = wait.PollInterval(next, took()); err != nil {
 			next = tries.Failed(took())
 		} else {

@@ -16,6 +16,7 @@ import (
 	"iwx/lib/site/siteitem"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/wait"
 )
 
@@ -41,6 +42,10 @@ type BlockWatcher struct {
 	rejected bool     // its configuration was
 	ended    time.Time
 	took     time.Duration
+
+	watch        daemon.FileWatch // of the sources
+	sourcesStamp string
+	stamped      time.Time // when sourcesStamp was taken
 }
 
 // Check reviews the web server's configuration if that or the balancer has changed.
@@ -48,6 +53,7 @@ func (w *BlockWatcher) Check(ctx context.Context) error {
 	front := w.front()
 	if !front.HTTP && !front.HTTPFails && !front.HTTPS.IsValid() {
 		w.stamp = ""
+		w.watch.Close()
 		return w.record(nil)
 	}
 	began, stamp := w.Server.Now(), w.stampOf(front)
@@ -80,6 +86,8 @@ func (w *BlockWatcher) Check(ctx context.Context) error {
 	}
 	// With other sources, the stamp no longer matches, so the next call reviews again and knows that they were stable.
 	w.sources, w.stamp, w.rejected = all.Sources, stamp, all.Rejected
+	w.watch.Watch(w.sources)
+	w.stamped = time.Time{}
 	return w.record(all.Faults)
 }
 
@@ -115,12 +123,15 @@ func (w *BlockWatcher) front() vhost.Front {
 
 // stampOf returns a text that changes with the front, and with each source of the last review.
 func (w *BlockWatcher) stampOf(front vhost.Front) string {
-	var text strings.Builder
-	fmt.Fprintln(&text, front)
-	for _, path := range w.sources {
-		fmt.Fprintln(&text, path, atomicfile.Stamp(path))
+	now := w.Server.Now()
+	if w.watch.Changed() || wait.Since(w.stamped, now) >= daemon.SafetyNet {
+		var text strings.Builder
+		for _, path := range w.sources {
+			fmt.Fprintln(&text, path, atomicfile.Stamp(path))
+		}
+		w.sourcesStamp, w.stamped = text.String(), now
 	}
-	return text.String()
+	return fmt.Sprintln(front) + w.sourcesStamp
 }
 
 // record stores the faults, unless the file has them already.

@@ -82,7 +82,7 @@ func (j *CronJobs) Run(ctx context.Context) error {
 			hadLease, seen = hasLease, current
 			return j.cron.Put(specs)
 		})
-		if pause = jobsEvery; err != nil {
+		if pause = wait.Beat(jobsEvery); err != nil {
 			seen, pause = -1, tries.Failed(0)
 		} else {
 			tries.Reset()
@@ -93,7 +93,7 @@ func (j *CronJobs) Run(ctx context.Context) error {
 
 // RenewLease renews the manager's own lease until ctx is done.
 func (j *CronJobs) RenewLease(ctx context.Context, rules *cluster.Manager) error {
-	for wait.Sleep(ctx, jobsEvery) == nil {
+	for wait.Sleep(ctx, wait.Beat(jobsEvery)) == nil {
 		asked, end := job.Clock(), time.Duration(0)
 		if lease := rules.LeaseJobs(); lease > 0 {
 			end = asked + lease

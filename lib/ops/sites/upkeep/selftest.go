@@ -24,7 +24,6 @@ import (
 	"iwx/lib/site/selftest"
 	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
@@ -38,6 +37,10 @@ type SelfTester struct {
 
 	latest      atomic.Pointer[health.SelfTest]
 	unpublished atomic.Pointer[string] // on the manager: why the page lacks its settings
+
+	tester    *selftest.Tester
+	tested    string // the directory of the page in the last test
+	graceEnds time.Time
 }
 
 // Latest returns the last result, or nil if there is none.
@@ -46,37 +49,42 @@ func (t *SelfTester) Latest() *health.SelfTest { return t.latest.Load() }
 // settingUp is how long the failures of a new self-test are not reported: the manager may not have published its page yet.
 const settingUp = 10 * time.Second
 
-// Run runs the self-test until ctx ends, and saves each result for the status and for iwx-lb daemon.
-func (t *SelfTester) Run(ctx context.Context) error {
-	tester := &selftest.Tester{Paths: t.Server.Paths, Now: t.Server.Now, Storage: func() error {
+// Check runs the self-test once, and saves the result for the status and for iwx-lb daemon.
+func (t *SelfTester) Check(ctx context.Context) error {
+	spec := t.spec()
+	if t.tester == nil {
+		t.begin(spec)
+	}
+	if spec.Dir != t.tested {
+		t.tested, t.graceEnds = spec.Dir, t.Server.Now().Add(settingUp)
+	}
+	result := t.tester.Test(ctx, spec)
+	if why := t.unpublished.Load(); why != nil && result != nil {
+		result.Steps = append(result.Steps, health.Step{Part: "setup", Error: *why, Excused: true})
+	}
+	if !result.Fails() {
+		t.graceEnds = time.Time{}
+	}
+	if ctx.Err() == nil && !t.Server.Now().Before(t.graceEnds) {
+		t.save(result)
+	}
+	return nil
+}
+
+// begin takes over the result of the previous daemon.
+func (t *SelfTester) begin(spec siteitem.SelfTest) {
+	t.tester = &selftest.Tester{Paths: t.Server.Paths, Now: t.Server.Now, Storage: func() error {
 		if m := converge.WorstMount(t.Mounts()); m != nil && m.State == converge.MountHung {
 			return fmt.Errorf("%s is %s", m.Path, m.State)
 		}
 		return nil
 	}}
 	first := pulse.SavedSelfTest(t.Server.Paths)
-	if first == nil && t.spec() != (siteitem.SelfTest{}) {
+	if first == nil && spec != (siteitem.SelfTest{}) {
 		first = &health.SelfTest{Pending: true}
 	}
 	t.save(first)
-	tested, graceEnds := t.spec().Dir, time.Time{}
-	return daemon.Repeat(ctx, t.Log, "cannot run the self-test", daemon.Every(selftest.Every), func(ctx context.Context) error {
-		spec := t.spec()
-		if spec.Dir != tested {
-			tested, graceEnds = spec.Dir, t.Server.Now().Add(settingUp)
-		}
-		result := tester.Test(ctx, spec)
-		if why := t.unpublished.Load(); why != nil && result != nil {
-			result.Steps = append(result.Steps, health.Step{Part: "setup", Error: *why, Excused: true})
-		}
-		if !result.Fails() {
-			graceEnds = time.Time{}
-		}
-		if ctx.Err() == nil && !t.Server.Now().Before(graceEnds) {
-			t.save(result)
-		}
-		return nil
-	})
+	t.tested = spec.Dir
 }
 
 // spec returns what this server tests. The web is left out until the web server has the page's virtual host.

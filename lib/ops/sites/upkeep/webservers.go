@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os"
 	"time"
 
 	"iwx/lib/local"
+	"iwx/lib/site"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
@@ -56,13 +59,31 @@ type PipeWatcher struct {
 	Log  *slog.Logger
 
 	calls wait.Calls // A check hangs with the share, and a failover must not wait for it to stop the daemon.
+
+	fewestFiles map[string]int // by PID: the fewest files that a worker process was seen to have open
+	searchedAll time.Time
 }
 
-// Check frees the workers that are stuck now. It takes about a millisecond.
+// Check frees the workers that are stuck now. Examining hundreds of threads takes milliseconds, so it usually skips the
+// processes that are at rest: a stuck thread keeps its visitor's connection open.
 func (w *PipeWatcher) Check(ctx context.Context) error {
 	free := func() (err error) {
+		before, searchAll := w.fewestFiles, wait.Since(w.searchedAll, w.Now()) >= daemon.SafetyNet
+		if searchAll {
+			w.searchedAll = w.Now()
+		}
+		w.fewestFiles = map[string]int{}
+		suspect := func(pid string) bool {
+			open := countOpenFiles(pid)
+			fewest, known := before[pid]
+			if !known || open < fewest {
+				fewest = open
+			}
+			w.fewestFiles[pid] = fewest
+			return searchAll || !known || open > fewest
+		}
 		for _, web := range vhost.Find(w.Root) {
-			paths, failed := web.FreeWorkers()
+			paths, failed := web.FreeWorkers(suspect)
 			if len(paths) > 0 {
 				w.Log.Warn("unblocked web server workers that were stuck on a named pipe", "program", web.Name, "path", paths[0], "workers", len(paths))
 			}
@@ -72,4 +93,15 @@ func (w *PipeWatcher) Check(ctx context.Context) error {
 	}
 	_, err := w.calls.Do(ctx, "pipes", w.Now(), 0, func(context.Context) error { return panics.Catch(free) })
 	return err
+}
+
+// countOpenFiles returns how many descriptors a process has, or 0 if it has ended.
+func countOpenFiles(pid string) int {
+	path := "/proc/" + pid + "/fd"
+	info, err := os.Stat(path)
+	if err == nil && info.Size() > 0 { // Since Linux 6.2, the size is that number.
+		return int(info.Size())
+	}
+	names, _ := site.FileNames(path)
+	return len(names)
 }

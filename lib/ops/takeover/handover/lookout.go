@@ -43,7 +43,7 @@ type Lookout struct {
 // Run looks for a successor while this manager serves, until ctx ends. It also finishes undoing a failed switchover.
 func (l *Lookout) Run(ctx context.Context) error {
 	l.serving = true
-	for wait.Sleep(ctx, replacedCheck) == nil {
+	for wait.Sleep(ctx, wait.Beat(replacedCheck)) == nil {
 		_ = daemon.Try(ctx, l.Log, "cannot check whether there is another manager", l.checkReplaced)
 		_ = daemon.Try(ctx, l.Log, "cannot check whether a switchover has failed", l.Role.retryUndo)
 		l.Role.endHold(ctx)

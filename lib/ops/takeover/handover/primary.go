@@ -13,6 +13,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/wait"
 )
 
 // stopWrites has this manager's MariaDB refuse the writes of sites. It fails only for a long write, which
@@ -84,7 +85,7 @@ func (p *Primary) KeepWritable(ctx context.Context) error {
 		if db.Held() {
 			return time.Second
 		}
-		return databaseCheck
+		return wait.Beat(databaseCheck)
 	}
 	return daemon.Repeat(ctx, p.Log, "cannot check MariaDB", pause, func(ctx context.Context) error {
 		c := p.Cluster()
@@ -124,7 +125,7 @@ func (p *Primary) Monitor(ctx context.Context) error {
 		if monitor.Automatic && (monitor.Health.Fault != "" || monitor.Health.Writes.Lasting) {
 			return time.Second
 		}
-		return databaseCheck
+		return wait.Beat(databaseCheck)
 	}
 	defer func() {
 		if p.Role.Lifetime.Err() != nil { // A daemon that ends with an error may do so because of its disk.

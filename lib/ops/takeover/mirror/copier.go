@@ -31,7 +31,7 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// Copier keeps the standby's copies of files, mail and databases up to date. It idles on other nodes.
+// Copier keeps the standby's copies of files, mail and databases up to date.
 type Copier struct {
 	Server   *local.Server
 	Log      *slog.Logger
@@ -56,13 +56,13 @@ func (c *Copier) report(status *cluster.MirrorStatus) {
 }
 
 const (
-	mirrorCheck     = 2 * time.Second  // how often a node checks whether it is the standby, and a standby asks for changes
+	mirrorCheck     = 2 * time.Second  // how often the standby asks for changes
 	lagReports      = 10 * time.Second // how often the standby reports its progress between two runs
 	firstCopyReport = 2 * time.Second  // the same during the first copy
 	firstCopyRetry  = 20 * time.Second // after the first copy has failed; the node may still be installing rsync
 )
 
-// CopyFiles copies the manager's shares while this node is the standby.
+// CopyFiles copies the manager's shares. It returns when this node is no longer the standby.
 func (c *Copier) CopyFiles(ctx context.Context) error {
 	var last time.Time // the end of the last run
 	var key string     // the public one at that time
@@ -80,15 +80,15 @@ func (c *Copier) CopyFiles(ctx context.Context) error {
 	}
 }
 
-// awaitMirror waits until this node is the standby, and the interval has passed since lastEnd, the end of the
+// awaitMirror waits until the interval has passed since lastEnd, the end of the
 // last run, or a scan is needed. Meanwhile, it copies the changes. It returns the spec of the mirror and the standby's
-// public key, or nil when ctx ends.
+// public key, or nil when ctx or the role ends.
 func (c *Copier) awaitMirror(ctx context.Context, lastEnd time.Time, lastKey string) (spec *standby.Spec, recipient string) {
 	var rest time.Duration // after a failure, which the next run reports
-	for wait.Sleep(ctx, mirrorCheck) == nil {
+	for wait.Sleep(ctx, wait.Beat(mirrorCheck)) == nil {
 		if spec = standby.Of(c.Keeper.Desired()); spec == nil {
 			c.mirrored.Store(nil)
-			continue
+			return nil, ""
 		}
 		recipient, err := standby.Key(c.Server.StandbyKey).Recipient()
 		pause := spec.Interval
@@ -262,7 +262,7 @@ func (c *Copier) CopyNewMail(ctx context.Context) error {
 		return ""
 	}
 	tries := wait.Backoff{First: time.Second, Max: 30 * time.Second}
-	for wait.Sleep(ctx, mirrorCheck) == nil {
+	for wait.Sleep(ctx, wait.Beat(mirrorCheck)) == nil && standby.Of(c.Keeper.Desired()) != nil {
 		dir := mirror()
 		if dir == "" {
 			continue

@@ -29,13 +29,14 @@ type Shares struct {
 	failed map[string]string // why a share cannot be watched, as last logged
 }
 
-// Watch keeps the kernel's queues of changes short, and closes journals that are no longer needed, until ctx ends.
+// Watch keeps the kernel's queues of changes short, and closes journals that are no longer needed. It returns when there
+// is no standby.
 func (s *Shares) Watch(ctx context.Context) error {
-	for pause := time.Second; wait.Sleep(ctx, pause) == nil; {
+	for pause := time.Second; wait.Sleep(ctx, wait.Beat(pause)) == nil; {
 		pause = time.Second
+		c := s.Cluster()
 		s.mu.Lock()
 		for share, j := range s.open {
-			c := s.Cluster()
 			if c != nil && (c.Standby.Node == "" || !c.Config.Standby.Continuous || !slices.Contains(c.Mirrored(), share)) {
 				j.Close()
 				delete(s.open, share)
@@ -45,6 +46,9 @@ func (s *Shares) Watch(ctx context.Context) error {
 			pause = 200 * time.Millisecond
 		}
 		s.mu.Unlock()
+		if c != nil && c.Standby.Node == "" {
+			break
+		}
 	}
 	return nil
 }

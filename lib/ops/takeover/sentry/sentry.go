@@ -118,7 +118,7 @@ func (s *Sentry) Run(ctx context.Context) error {
 				r.Decision, r.Witness, r.PausedUntil = failover.Decision{}, "", spec.PausedUntil
 			}
 		})
-		if wait.Sleep(ctx, checkOften) != nil {
+		if wait.Sleep(ctx, wait.Beat(checkOften)) != nil {
 			return nil
 		}
 	}
@@ -182,10 +182,13 @@ func (s *Sentry) recordFailover(begun bool) error {
 // TestFence tests the fence while this node is the standby: when it changes, on request, and at intervals.
 func (s *Sentry) TestFence(ctx context.Context) error {
 	due := time.Duration(0)
-	for wait.Sleep(ctx, checkOften) == nil {
+	for wait.Sleep(ctx, wait.Beat(checkOften)) == nil {
 		spec := s.spec()
+		if spec.Fence.Test == "" {
+			break
+		}
 		silent := s.observer.Load() != nil && !s.view().Answers // its power may be what is lost; the fence decides then
-		if spec.Fence.Test == "" || silent || spec.TestID() == s.Report().Tested && job.Clock() < due {
+		if silent || spec.TestID() == s.Report().Tested && job.Clock() < due {
 			continue
 		}
 		err := daemon.Try(ctx, s.Log, "the fence would not work", spec.Fence.Try)
