@@ -20,7 +20,7 @@ export CGO_ENABLED ?= 0
 # The same flags for every build: with different ones, Go compiles every package again.
 export GOFLAGS ?= -trimpath -buildvcs=false
 
-# All times in the packages: the same commit gives the same bytes.
+# All times in the packages, and the date of the manual: the same commit gives the same bytes.
 export SOURCE_DATE_EPOCH ?= $(shell test -e .git && git log -1 --format=%ct 2>/dev/null || date -r packaging/changelog +%s)
 
 .PHONY: build prepare check check-services repeat check-all check-lab check-lab-bare vet staticcheck test test-slow race race-all histories bench bench-hostile bench-large bench-backups bench-migration bench-mail bench-lb bench-quick quick-queue quick-lb demo demo-svg lab lab-upgrade smoke lab-shell metrics install install-el packages repo dist later clean
@@ -190,7 +190,7 @@ install: build
 	install -d '$(DESTDIR)'$(SBINDIR) '$(DESTDIR)'$(LIBEXECDIR) '$(DESTDIR)'$(UNITDIR)
 	install -m 755 $(addprefix $(BIN)/,$(TOOLS)) '$(DESTDIR)'$(SBINDIR)
 	install -m 755 $(BIN)/iwx-acme $(BIN)/iwx-api $(BIN)/iwx-attempt $(BIN)/iwx-job $(BIN)/iwx-sited '$(DESTDIR)'$(LIBEXECDIR)
-	for s in 5 7 8; do install -d '$(DESTDIR)'$(MANDIR)/man$$s && install -m 644 man/*.$$s '$(DESTDIR)'$(MANDIR)/man$$s || exit 1; done
+	./packaging/manual '$(DESTDIR)'$(MANDIR)
 	install -d '$(DESTDIR)'/usr/share/bash-completion/completions '$(DESTDIR)'$(ZSHDIR) '$(DESTDIR)'/usr/share/fish/vendor_completions.d
 	install -m 644 completions/_iwx '$(DESTDIR)'$(ZSHDIR)
 	for t in $(TOOLS); do \

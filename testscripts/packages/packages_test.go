@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"iwx/lib/sys/testenv"
+	"iwx/testscripts/conventions/manual"
 )
 
 const root = "../.." // of the repository
@@ -98,7 +99,14 @@ func files(t *testing.T, zsh string) (want []string) {
 	}
 	add(plain, zsh, "_iwx")
 	for _, name := range names(t, "man") {
-		add(plain, "/usr/share/man/man"+filepath.Ext(name)[1:], name+".gz")
+		page, err := os.ReadFile(filepath.Join(root, "man", name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		section := filepath.Ext(name)[1:]
+		for _, title := range manual.Names(string(page)) {
+			add(plain, "/usr/share/man/man"+section, title+"."+section+".gz")
+		}
 	}
 	for _, name := range names(t, "packaging/systemd") {
 		add(plain, "/usr/lib/systemd/system", name)

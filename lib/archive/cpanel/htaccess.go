@@ -180,7 +180,7 @@ func (t *translator) adaptHtaccess(name, text string) string {
 			note("%.50s is not supported, so this directory answers with status 500 until you remove it", words[0])
 		case strings.HasPrefix(directive, "passenger"):
 			disable, instead = true, "Require all denied\n"
-			note("Passenger applications are not supported, so this directory is denied; see iwx-proxy(7)")
+			note("Passenger applications are not supported, so this directory is denied; see iwx-programs(7)")
 		}
 		if !disable {
 			out.WriteString(line)

@@ -48,7 +48,7 @@ func (s *Supervisor) cacheOf(site *unit.Site, svc *unit.Service) (phpfpm.Cache, 
 	}
 	cache := phpfpm.OpenCache(dir)
 	if cache.Off {
-		s.siteLog.write(s.Now(), site.Domain, "iwx", "PHP starts slowly because opcache.interned_strings_buffer is too small for this site; see iwx-sited(8)")
+		s.siteLog.write(s.Now(), site.Domain, "iwx", "PHP starts slowly because opcache.interned_strings_buffer is too small for this site; see IDLE SITES in iwx-php(7)")
 	}
 	return cache, nil
 }

@@ -242,7 +242,7 @@ type Alert struct {
 
 // Metrics is the [metrics] table.
 type Metrics struct {
-	Listen   string `toml:"listen" scope:"cluster" default:"" rule:"endpoint" doc:"Address and port on which to serve metrics over HTTPS, such as 192.0.2.1:2482. If empty, they are not served."`
+	Listen   string `toml:"listen" scope:"cluster" default:"" rule:"endpoint" doc:"Address and port on which to serve metrics over HTTPS, such as 192.0.2.10:2482. If empty, they are not served."`
 	Token    string `toml:"token" scope:"cluster" default:"" rule:"path" doc:"File with the token that Prometheus must send. It must be readable only by root."`
 	ClientCA string `toml:"client_ca" scope:"cluster" default:"" rule:"path" doc:"PEM file with CA certificates. Clients with a certificate from one of these CAs need no token."`
 	Textfile string `toml:"textfile" scope:"cluster" default:"" rule:"path" doc:"File to write for node_exporter's textfile collector, such as /var/lib/prometheus/node-exporter/iwx.prom. If empty, none is written. The file is readable by the group of its directory, which therefore must not be root: run chgrp prometheus DIR."`

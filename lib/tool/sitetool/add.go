@@ -151,7 +151,7 @@ func (v *addVerb) requests(c *cli.Context) ([]plan.Request, error) {
 	const maxBytes = 64 << 20
 	text, name, err := c.ReadInput(v.From, maxBytes)
 	if err != nil {
-		return nil, fault.Hint(err, "list one site per line, as described in iwx-site-create(7); use - for standard input")
+		return nil, fault.Hint(err, "list one site per line, as described in iwx-sites(7); use - for standard input")
 	}
 
 	// Each line is a site. Empty lines and comments have no words.

@@ -36,6 +36,18 @@ func CheckPage(parser *kong.Kong, page []byte, sections ...string) []string {
 	return c.problems
 }
 
+// Names returns the names under which man(1) finds a page in mdoc(7): those in its section NAME.
+func Names(page string) []string {
+	head, _, _ := strings.Cut(page, "\n.Nd ")
+	var names []string
+	for line := range strings.Lines(head) {
+		if words := strings.Fields(line); len(words) > 1 && words[0] == ".Nm" {
+			names = append(names, words[1])
+		}
+	}
+	return names
+}
+
 // mdocPage has the parts of a page that are checked.
 type mdocPage struct {
 	sections []string
