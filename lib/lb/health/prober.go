@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"iwx/lib/sys/sockets"
 )
 
 // Prober probes services over the network.
@@ -106,13 +108,7 @@ func connect(ctx context.Context, t Target, until time.Time) (net.Conn, error) {
 	}
 	file := os.NewFile(uintptr(fd), t.Name)
 	if t.Check.Level == Connect {
-		// Only the server's kernel should see this connection. Without TCP_QUICKACK, the last
-		// packet of the handshake waits 200 ms for data to go with it (tcp(7)). With
-		// SO_LINGER at 0, the close sends a reset instead.
-		err = errors.Join(
-			unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_QUICKACK, 0),
-			unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}),
-		)
+		err = sockets.KernelOnly(fd)
 	} else {
 		err = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1)
 	}

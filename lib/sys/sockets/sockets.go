@@ -98,13 +98,32 @@ func FreeBind(options ...int) func(network, address string, c syscall.RawConn) e
 	}
 }
 
-// TryDial connects to an address and hangs up at once. With a limit of 0, only ctx ends the wait.
+// TryDial connects to an address and hangs up at once. A TCP service does not see the connection, so it logs nothing;
+// see KernelOnly. With a limit of 0, only ctx ends the wait.
 func TryDial(ctx context.Context, network, address string, limit time.Duration) error {
-	conn, err := (&net.Dialer{Timeout: limit}).DialContext(ctx, network, address)
+	dialer := net.Dialer{Timeout: limit}
+	if strings.HasPrefix(network, "tcp") {
+		dialer.Control = func(_, _ string, raw syscall.RawConn) error {
+			var refused error
+			err := raw.Control(func(fd uintptr) { refused = KernelOnly(int(fd)) })
+			return errors.Join(err, refused)
+		}
+	}
+	conn, err := dialer.DialContext(ctx, network, address)
 	if err == nil {
 		conn.Close()
 	}
 	return err
+}
+
+// KernelOnly prepares a TCP socket for a connection that only the server's kernel sees, provided that it is closed
+// right after connect(2). Without TCP_QUICKACK, the last packet of the handshake waits 200 ms for data to go with
+// it (tcp(7)). With SO_LINGER at 0, the close sends a reset instead.
+func KernelOnly(fd int) error {
+	return errors.Join(
+		syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, syscall.TCP_QUICKACK, 0),
+		syscall.SetsockoptLinger(fd, syscall.SOL_SOCKET, syscall.SO_LINGER, &syscall.Linger{Onoff: 1}),
+	)
 }
 
 // TryBind listens at a TCP address for a moment, with [FreeBind]. The error wraps
