@@ -73,14 +73,15 @@ func (c *Checker) Set(targets []Target, known map[string]Verdict) {
 		w := c.watches[t.ID]
 		switch {
 		case w == nil:
-			// Give the new target a phase in the interval that is far from those of the other targets.
-			// Multiples of the golden ratio divide an interval evenly, however many there are.
+			// Give the new target a phase in the interval that is far from those of its host's other targets, so
+			// that the loss of the host is noticed soon. Multiples of the golden ratio divide an interval evenly,
+			// however many there are. A few hosts share their phases, and wake this process together.
 			h := c.hosts[t.Host]
 			if h == nil {
 				h = &hostSpread{number: len(c.hosts)}
 				c.hosts[t.Host] = h
 			}
-			_, phase := math.Modf(float64(h.targets)/math.Phi + float64(h.number)*math.Sqrt2)
+			_, phase := math.Modf(float64(h.targets)/math.Phi + float64(h.number/hostsTogether)*math.Sqrt2)
 			w = &watchedTarget{target: t, verdict: known[t.ID].restored(c.Now()), turn: h.targets + h.number, phase: phase, began: c.began, wake: wait.NewSignal()}
 			w.verdict.State = cmp.Or(w.verdict.State, Unknown)
 			w.notBefore = c.Now().Add(time.Duration(phase * float64(firstSpread)))
@@ -109,7 +110,7 @@ func (c *Checker) begin() {
 	if c.news == nil {
 		c.news = wait.NewSignal()
 		c.hosts = map[string]*hostSpread{}
-		c.began = c.Now()
+		c.began = c.Now().Add(wait.Beat(time.Second) - time.Second) // the nearest moment on the grid of the process's polls
 	}
 }
 

@@ -17,6 +17,7 @@ const (
 	certificateInterval = time.Minute
 	firstSpread         = 250 * time.Millisecond // the first probes of many new targets are spread over this time
 	together            = 10 * time.Millisecond  // probes that are due within it wake the processor once
+	hostsTogether       = 4                      // so many hosts are probed at the same moments
 	longestSilence      = 10 * time.Second       // the longest wait between probes of a silent target that is down, for each such target of the host
 	longestSilences     = 30 * time.Second       // and its upper limit
 	spareTimes          = 10                     // a way that is not in use is probed a tenth as often
