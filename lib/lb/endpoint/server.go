@@ -17,6 +17,7 @@ import (
 
 	"iwx/lib/lb/health"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/filewatch"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/sockets"
@@ -32,8 +33,11 @@ const (
 	idleWait   = time.Minute
 )
 
-// readEvery is the interval at which the files are read again. They are small, and in memory.
-const readEvery = time.Second
+// The files are read again when they change, and at these intervals.
+const (
+	safetyNet = 10 * time.Second
+	readEvery = time.Second // if they cannot be watched
+)
 
 // Server checks the services and serves the endpoint.
 type Server struct {
@@ -42,7 +46,7 @@ type Server struct {
 	Now   func() time.Time
 	Log   *slog.Logger
 	Ready func() // called once, when it answers
-	Alive func() // called every few seconds; may be nil
+	Alive func() // called at least every 10 seconds; may be nil
 
 	mu        sync.Mutex
 	spec      Spec
@@ -91,31 +95,41 @@ func (s *Server) serve(ctx context.Context) error {
 		defer s.mu.Unlock()
 		return s.spec.allows(from)
 	}
+	serving, stop := context.WithCancel(ctx)
+	defer stop()
 	served := panics.Start(func() error {
+		defer stop()
 		return server.Serve(&sockets.Limited{Listener: l, PerAddress: maxAddress, Total: maxConns, Allows: allows})
 	})
 	s.Log.Info("answering health checks", "address", addr)
 	s.ready.Do(s.Ready)
 	defer server.Close()
-	// Read the files again and again, to follow changes of the settings and of the server's readiness.
-	tick := time.NewTicker(readEvery)
-	defer tick.Stop()
-	for s.view().spec.Listen == addr {
-		select {
-		case <-ctx.Done():
-			return nil
-		case err := <-served:
-			return err
-		case <-tick.C:
-		}
+	err = s.follow(serving, addr)
+	if ctx.Err() != nil {
+		return nil
+	}
+	if serving.Err() != nil {
+		return <-served
+	}
+	return err
+}
+
+// follow keeps the settings and the server's readiness up to date, until ctx is done or the address is no longer addr.
+func (s *Server) follow(ctx context.Context, addr netip.AddrPort) error {
+	files := filewatch.New()
+	defer files.Close()
+	for {
+		files.Add(s.Files.spec(), s.Files.readiness())
 		if err := s.read(); err != nil {
 			return err
 		}
 		if s.Alive != nil {
 			s.Alive()
 		}
+		if s.view().spec.Listen != addr || files.Wait(ctx, readEvery, safetyNet) != nil {
+			return nil
+		}
 	}
-	return nil
 }
 
 // read reads the files, and has the checker check the services in them.

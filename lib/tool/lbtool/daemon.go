@@ -38,8 +38,8 @@ func (*daemonVerb) Run(c *cli.Context) error {
 }
 
 // endpointStuck is the longest time between two reads of the endpoint's files,
-// which normally is a second.
-const endpointStuck = 20 * time.Second
+// which normally is ten seconds at most.
+const endpointStuck = 30 * time.Second
 
 type endpointVerb struct{}
 
