@@ -12,6 +12,7 @@ package locks
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -37,6 +38,9 @@ func ReadOnlyRecord(uid uint32) string { return fmt.Sprint("/run/iwx-locks/read-
 
 // Needed reports whether the programs of a site in this directory need the filter.
 func Needed(dir string) bool { return storage.Exported(dir) || storage.Delegated(dir) }
+
+// Settings returns the files and directories on which Needed depends.
+func Settings() []string { return []string{storage.ExportsFile, storage.UnitDir} }
 
 // Start starts the service unless it is running.
 func Start(ctx context.Context) error {
@@ -87,14 +91,19 @@ func Serve(ctx context.Context, socket string, getenv func(string) string, ready
 	if err != nil {
 		return err
 	}
+	stopped, running, err := os.Pipe()
+	if err != nil {
+		return errors.Join(err, conn.Close())
+	}
+	defer stopped.Close()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	context.AfterFunc(ctx, func() { _, _ = unix.Unlink(socket), conn.Close() })
+	context.AfterFunc(ctx, func() { _, _, _ = unix.Unlink(socket), conn.Close(), running.Close() })
 	var filters sync.WaitGroup
 	defer filters.Wait()
 	serve := func(fd int) {
 		filters.Go(func() {
-			if panics.Catch(func() error { return answer(ctx, fd) }) != nil {
+			if panics.Catch(func() error { return answer(ctx, fd, int(stopped.Fd())) }) != nil {
 				stop() // The next process takes the filter over.
 			}
 		})
@@ -140,15 +149,15 @@ func ioctl[T any](fd int, request uintptr, arg *T) bool {
 }
 
 // answer serves one filter until its last process has exited. It retries waiting calls in order instead of blocking,
-// because a blocked lock could not be withdrawn when its caller gives up.
-func answer(ctx context.Context, listener int) error {
+// because a blocked lock could not be withdrawn when its caller gives up. stopped is a pipe that hangs up when ctx ends.
+func answer(ctx context.Context, listener, stopped int) error {
 	var waiting []call
 	for quiet := 0; ctx.Err() == nil || len(waiting) > 0; quiet++ {
-		pauseMillis := 1000
+		pauseMillis := -1 // no limit
 		if len(waiting) > 0 {
 			pauseMillis = 1 + len(waiting)/4 + min(quiet/100, 50)
 		}
-		events := []unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}}
+		events := []unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}, {Fd: int32(stopped)}}
 		if _, _ = unix.Poll(events, pauseMillis); events[0].Revents&unix.POLLHUP != 0 {
 			break
 		}
