@@ -86,7 +86,7 @@ func export(c context.Context, server *local.Server, log *slog.Logger) error {
 			if err := checkNotReplaced(ctx, server); fault.CodeOf(err) == fault.Unhealthy {
 				return err
 			}
-			if wait.Sleep(ctx, writeEvery) != nil {
+			if wait.Sleep(ctx, wait.Beat(writeEvery)) != nil {
 				return nil
 			}
 		}
@@ -139,7 +139,7 @@ func write(ctx context.Context, log *slog.Logger, registry *prometheus.Registry,
 		if lastLogged = ""; err != nil {
 			lastLogged = err.Error()
 		}
-		_ = wait.Sleep(ctx, writeEvery)
+		_ = wait.Sleep(ctx, wait.Beat(writeEvery))
 	}
 	return atomicfile.Remove(path)
 }

@@ -367,7 +367,7 @@ func (c *Cache) configure(ctx context.Context) error {
 // watch lowers shields and ages the counts until ctx ends. It fails if the worker process of Varnish was restarted after a
 // crash, since that has lost the settings of the sites.
 func (c *Cache) watch(ctx context.Context) (err error) {
-	for round := 1; err == nil && wait.Sleep(ctx, time.Second) == nil; round++ {
+	for round := 1; err == nil && wait.Sleep(ctx, wait.Beat(time.Second)) == nil; round++ {
 		// A worker that does not answer is bypassed by iwx-sited, and may recover.
 		if value, failed := c.askVarnish(ctx, http.MethodGet, startedVariable, ""); failed == nil && value == "" {
 			return errors.New("varnishd has crashed")

@@ -40,7 +40,7 @@ func Guard(ctx context.Context, dir string, write func(context.Context) error) e
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go panics.Catch(func() error {
-		for wait.Sleep(ctx, 100*time.Millisecond) == nil {
+		for wait.Sleep(ctx, wait.Beat(100*time.Millisecond)) == nil {
 			if err := check(dir); err != nil {
 				cancel(err)
 			}
