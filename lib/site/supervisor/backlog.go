@@ -1,6 +1,7 @@
 package supervisor
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -54,6 +55,32 @@ type refusals struct {
 	last, noteAt time.Time
 }
 
+// WatchBacklogs checks the running services while requests wait for any of them, until ctx ends. Serve reports the first.
+// It calls alive at least every 30 seconds, unless the lock is stuck.
+func (s *Supervisor) WatchBacklogs(ctx context.Context, alive func()) error {
+	const every = time.Second / checksPerSecond
+	for {
+		alive()
+		rested, err := s.rest(ctx, safetyNet, s.hasBacklogs)
+		if err != nil {
+			return nil
+		}
+		pause := every
+		if rested { // By then, the service has usually taken the request.
+			pause = every / 2
+		}
+		if wait.Sleep(ctx, pause) != nil {
+			return nil
+		}
+		s.locked("check waiting requests", s.checkBacklogs)
+	}
+}
+
+// hasBacklogs reports whether checkBacklogs has anything to do. The caller holds the lock.
+func (s *Supervisor) hasBacklogs() bool {
+	return s.unchecked || len(s.refusals)+len(s.pressure.full) > 0
+}
+
 // checkBacklogs refuses the requests that services cannot get to. The caller holds the lock.
 func (s *Supervisor) checkBacklogs() {
 	var list []*service
@@ -65,13 +92,16 @@ func (s *Supervisor) checkBacklogs() {
 		return // interrupted
 	}
 	queues, tables := map[*service]*backlog{}, tables{}
+	s.unchecked = false
 	for i, svc := range list {
+		s.unchecked = s.unchecked || svc.run == nil || fds[i].Revents != 0
 		switch {
 		case svc.run == nil && s.Now().After(svc.retryAt):
 			s.stop(svc) // the next request tries again
 		case fds[i].Revents == 0:
 			svc.queue = nil
 			svc.run.accepting(s.Now())
+			s.rearm(svc)
 		case svc.run == nil:
 			s.refuser.refuse(svc, maxRefused)
 		default:

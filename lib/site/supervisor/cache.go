@@ -178,7 +178,7 @@ func (c *caches) prune(running map[string]bool, budget int64) (err error) {
 // PruneCaches keeps the opcache files within their share of the disk, until ctx ends.
 func (s *Supervisor) PruneCaches(ctx context.Context) error {
 	const measureAgain = 10 // rounds, for caches in use
-	for round := 1; wait.Sleep(ctx, 30*time.Second) == nil; round++ {
+	for round := 1; wait.Sleep(ctx, wait.Beat(30*time.Second)) == nil; round++ {
 		running := map[string]bool{}
 		s.locked("list caches", func() {
 			for _, site := range s.sites {

@@ -36,7 +36,7 @@ func (s *Supervisor) WatchRequests(ctx context.Context) error {
 			}
 			return nil
 		})
-		if wait.Sleep(ctx, 2*time.Second) != nil {
+		if wait.Sleep(ctx, wait.Beat(2*time.Second)) != nil {
 			return nil
 		}
 	}

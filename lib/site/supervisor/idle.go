@@ -3,7 +3,6 @@ package supervisor
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -15,9 +14,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/site/localhost"
-	"iwx/lib/site/locks"
-	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/sandbox"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/host"
@@ -25,10 +21,10 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// ErrGone is the result of Reclaim when the daemon's directory was deleted.
-var ErrGone = errors.New("its runtime directory was deleted")
-
-const reclaimEvery = 500 * time.Millisecond
+const (
+	reclaimEvery  = 500 * time.Millisecond
+	reclaimRarely = 5 * time.Second // while only the self-test runs
+)
 
 // needsMeasuring reports whether the memory of a run may have changed enough to pay for reading it: while it warms
 // up, now and then while it is in use, and rarely while its workers exit. Each round of measuring reads the process
@@ -41,14 +37,12 @@ func (r *run) needsMeasuring(round int) bool {
 
 // Reclaim stops services that are idle, outdated or over the memory budget, until ctx ends.
 func (s *Supervisor) Reclaim(ctx context.Context) error {
-	for round := 0; wait.Sleep(ctx, reclaimEvery) == nil; round++ {
-		if _, err := os.Stat(s.SiteRun); errors.Is(err, fs.ErrNotExist) {
-			return ErrGone
-		}
-		measure, serving := map[*run]int{}, false
+	watch := newBasisWatch()
+	defer watch.close()
+	for round := 0; s.pause(ctx, reclaimEvery, reclaimRarely, s.hasPrograms) == nil; round++ {
+		measure := map[*run]int{}
 		s.locked("find used services", func() {
 			for svc := range s.running {
-				serving = serving || svc.site.Domain != unit.SelfTest
 				if r := svc.run; r != nil && r.process != nil {
 					if wasUsed(s.SiteSocket(svc.Name)) {
 						r.used = s.Now()
@@ -64,15 +58,23 @@ func (s *Supervisor) Reclaim(ctx context.Context) error {
 			for r, bytes := range memory {
 				r.memory, r.measured = bytes, s.Now()
 			}
-			if round%2 == 1 && serving || round%10 == 1 { // On an idle server, this would be most of the self-test's cost.
-				s.stopOutdated()
-			}
+			s.stopOutdated(watch)
 			s.stopIdle()
 			s.placeWorkers()
 			s.startDue()
 		})
 	}
 	return nil
+}
+
+// hasPrograms reports whether a program of a site runs, or may have to start without a request. The caller holds the lock.
+func (s *Supervisor) hasPrograms() bool {
+	for svc := range s.running {
+		if svc.site.Domain != unit.SelfTest {
+			return true
+		}
+	}
+	return len(s.due)+len(s.workers)+s.census.withWorkers > 0
 }
 
 // wasUsed reports whether anything has connected to a socket since the last call. connect(2) updates the socket's
@@ -150,19 +152,6 @@ func (s *Supervisor) stopIdle() {
 	}
 }
 
-// stopOutdated stops the services whose basis has changed. Their next request starts them on the new one.
-func (s *Supervisor) stopOutdated() {
-	if len(s.running)+len(s.workers) == 0 {
-		return
-	}
-	bases := readBases(s.Root)
-	for _, svc := range slices.AppendSeq(slices.Collect(maps.Keys(s.running)), maps.Values(s.workers)) {
-		if r := svc.run; r != nil && r.process != nil && r.basis != bases.of(svc.site, &svc.Service) {
-			s.replace(svc)
-		}
-	}
-}
-
 // isReplaced reports whether path is no longer the directory dir. A run keeps seeing the directory that it started
 // with, also after a restore or a new mount of the share.
 func isReplaced(path string, dir fs.FileInfo) bool {
@@ -203,7 +192,7 @@ func resolve(of *unit.Site, relative, what string) (path string, err error) {
 // storage may hang.
 func (s *Supervisor) stopWhen(ctx context.Context, svc *service, r *run, check func() (outdated, displaced bool)) {
 	const every = 2 * time.Second
-	for round := 1; wait.Sleep(ctx, every) == nil; round++ {
+	for round := 1; wait.Sleep(ctx, wait.Beat(every)) == nil; round++ {
 		var due bool
 		s.locked("check a service", func() {
 			due = !r.stopped && (svc.Own != nil || s.Now().Sub(r.used) < 2*every || round%15 == 0)
@@ -222,64 +211,4 @@ func (s *Supervisor) stopWhen(ctx context.Context, svc *service, r *run, check f
 			})
 		}
 	}
-}
-
-// bases describes what running services cannot follow: an upgrade of their program, a change of php.ini, a new
-// lock service, and a different file system at the site's directory, as after a takeover.
-type bases struct {
-	root   string
-	mounts []string // lines of mountinfo
-	known  map[[2]string]string
-}
-
-func readBases(root string) *bases {
-	text, _ := os.ReadFile("/proc/self/mountinfo")
-	return &bases{root, strings.Split(string(text), "\n"), map[[2]string]string{}}
-}
-
-// of returns a text that changes when a service needs a restart. It does not touch the shared storage.
-func (b *bases) of(site *unit.Site, svc *unit.Service) string {
-	key := [2]string{filepath.Dir(site.Dir), svc.PHP}
-	if text, known := b.known[key]; known {
-		return text
-	}
-	var parts, files []string
-	for _, line := range b.mounts {
-		if fields := strings.Fields(line); len(fields) > 5 && host.Within(key[0], fields[4]) {
-			parts = append(parts, fields[:6]...) // its ID, device and options
-		}
-	}
-	if svc.PHP == "" {
-		apache, _ := unit.ApacheProgram(b.root)
-		files = []string{apache}
-	} else if php, err := phpfpm.Running(b.root, svc.PHP); err == nil {
-		files = append(php.Files(), localhost.PHPFile(host.At(b.root)))
-	}
-	files = append(files, libraries(b.root)...)
-	if locks.Needed(site.Dir) {
-		files = append(files, locks.Socket)
-	}
-	b.known[key] = strings.Join(append(parts, stamps(files)), " ")
-	return b.known[key]
-}
-
-// libraries returns paths that change when a library or an extension is upgraded, removed or restored.
-func libraries(root string) []string {
-	paths := []string{filepath.Join("/", root, "etc/ld.so.cache")}
-	for _, pattern := range host.FamilyOf(root).Libraries {
-		dirs, _ := filepath.Glob(filepath.Join("/", root, pattern))
-		paths = append(paths, dirs...)
-	}
-	return paths
-}
-
-// stamps returns a text that changes when one of the files does.
-func stamps(files []string) string {
-	var text []byte
-	for _, file := range files {
-		var stat unix.Stat_t
-		_ = unix.Stat(file, &stat) // a missing file is a state too
-		text = fmt.Appendln(text, stat.Ino, stat.Mtim)
-	}
-	return string(text)
 }

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
 )
 
 const (
@@ -35,6 +36,7 @@ type siteLog struct {
 	spent  map[string]int // since then
 
 	pending map[string][]byte // by domain: the lines that CopyOutput has not taken yet
+	written wait.Signal       // there are such lines
 }
 
 // takePending returns the lines for the customers, by domain, and forgets them.
@@ -69,6 +71,7 @@ func (l *siteLog) write(now time.Time, domain, source, text string) {
 	if len(l.pending[domain]) < maxPending {
 		l.pending[domain] = fmt.Appendf(l.pending[domain], "%s %s: %s\n", stamp, source, printable(text))
 	}
+	l.written.Set()
 	if info, err := os.Stat(l.path); err != nil {
 		_ = os.MkdirAll(filepath.Dir(l.path), 0o755)
 	} else if info.Size() > maxLog {

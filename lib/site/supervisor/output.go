@@ -26,7 +26,12 @@ const (
 // CopyOutput copies what the log says about each site's programs to a file in its user's home, where the customer can read
 // it, until ctx ends. The lines wait in memory, so that storage that hangs blocks neither the programs nor this daemon.
 func (s *Supervisor) CopyOutput(ctx context.Context) error {
-	for wait.Sleep(ctx, time.Second) == nil {
+	for wait.Sleep(ctx, time.Second) == nil { // The pause collects the lines of a busy program.
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.siteLog.written:
+		}
 		for domain, text := range s.siteLog.takePending() {
 			var site *unit.Site
 			s.locked("find a site", func() { site = s.sites[domain] })

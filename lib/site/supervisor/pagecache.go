@@ -3,34 +3,59 @@ package supervisor
 import (
 	"cmp"
 	"context"
+	"errors"
+	"io/fs"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
 	"iwx/lib/site/unit"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/filewatch"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
 
+// ErrGone is the result of WatchPageCache when the daemon's directory was deleted.
+var ErrGone = errors.New("its runtime directory was deleted")
+
 // WatchPageCache bypasses the page cache while Varnish does not answer, until ctx ends. iwx-cache.service does that itself
-// when it exits, but cannot if it is killed or frozen.
+// when it exits, but cannot if it is killed or frozen. While there is no cache, it waits for its control socket.
 func (s *Supervisor) WatchPageCache(ctx context.Context) error {
-	for wait.Sleep(ctx, 500*time.Millisecond) == nil {
-		active := s.CacheActive() // before the probe, because a stopping cache removes its control socket before the link
-		probe := s.ProbeCache(ctx)
-		if active == (probe == nil) || ctx.Err() != nil {
-			continue
+	const every = 500 * time.Millisecond
+	files := filewatch.New()
+	defer files.Close()
+	for ctx.Err() == nil {
+		files.Add(s.SiteRun, s.CacheControl())
+		if _, err := os.Stat(s.SiteRun); errors.Is(err, fs.ErrNotExist) {
+			return ErrGone
 		}
-		if active {
-			s.Log.Warn("bypassing the page cache", "error", probe)
-		}
-		if err := s.UseCache(!active); err != nil {
-			s.Log.Error("cannot switch the page cache", "error", err)
+		s.routeCache(ctx)
+		if s.CacheActive() || atomicfile.Exists(s.CacheControl()) {
+			_ = wait.Sleep(ctx, wait.Beat(every))
+		} else {
+			_ = files.Wait(ctx, every, safetyNet)
 		}
 	}
 	return nil
+}
+
+// routeCache sends the requests through Varnish if it answers, and otherwise past it.
+func (s *Supervisor) routeCache(ctx context.Context) {
+	active := s.CacheActive() // before the probe, because a stopping cache removes its control socket before the link
+	probe := s.ProbeCache(ctx)
+	if active == (probe == nil) || ctx.Err() != nil {
+		return
+	}
+	if active {
+		s.Log.Warn("bypassing the page cache", "error", probe)
+	}
+	if err := s.UseCache(!active); err != nil {
+		s.Log.Error("cannot switch the page cache", "error", err)
+	}
 }
 
 // raiseShield tells the page cache that a service is overloaded, if its site has a shield. The caller holds the lock.
@@ -50,7 +75,8 @@ func (s *Supervisor) raiseShield(svc *service, perSecond int) {
 // its pages are cached, they are idle or stopped.
 func (s *Supervisor) WatchReleases(ctx context.Context) error {
 	var known map[string]string
-	for pause := time.Second; wait.Sleep(ctx, pause) == nil; {
+	needed := func() bool { return s.census.withReleases > 0 }
+	for interval := time.Second; s.pause(ctx, interval, safetyNet, needed) == nil; {
 		var sites []*unit.Site
 		s.locked("list sites", func() { sites = slices.Collect(maps.Values(s.sites)) })
 		took, releases := wait.Stopwatch(), map[string]string{}
@@ -62,7 +88,7 @@ func (s *Supervisor) WatchReleases(ctx context.Context) error {
 			}
 		}
 		s.findDeploys()
-		known, pause = releases, min(wait.PollInterval(time.Second, took()), 10*time.Second)
+		known, interval = releases, min(wait.PollInterval(time.Second, took()), 10*time.Second)
 	}
 	return nil
 }

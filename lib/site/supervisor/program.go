@@ -110,7 +110,7 @@ func (s *Supervisor) countExit(name string) {
 // time. A copy starts only after its predecessor here has exited. The caller holds the lock.
 func (s *Supervisor) placeWorkers() {
 	wanted := map[string]bool{}
-	if !s.closed && job.ReadLease(s.JobLease).Until > 0 {
+	if !s.closed && s.census.withWorkers > 0 && job.ReadLease(s.JobLease).Until > 0 {
 		for _, site := range s.sites {
 			for _, want := range site.Workers {
 				if wanted[want.Name] = true; s.workers[want.Name] == nil {

@@ -98,6 +98,7 @@ func (s *Supervisor) start(svc *service) {
 	}
 	r.sessions = s.sessionSettings(svc.site, &svc.Service)
 	if svc.run = r; !svc.isWorker() {
+		s.unchecked = true
 		s.MarkRun(svc.Name, svc.Own != nil)
 	}
 	socket, err := duplicate(svc.socket)
@@ -188,7 +189,8 @@ func (s *Supervisor) exited(svc *service, r *run, err error) {
 	s.stop(svc)
 	what := "exited"
 	if s.Now().Sub(r.began) < settledAfter && !r.admitted {
-		what, svc.retryAt, s.running[svc] = "failed to start", s.Now().Add(retryAfter), true
+		what = "failed to start"
+		s.refuseFor(svc, retryAfter)
 	}
 	for other := range s.running { // The self-test's program starts again, to find out whether the server is at fault.
 		if other.site.Domain == unit.SelfTest && svc.Own == nil && other.PHP == svc.PHP && other.run != nil && s.Now().Sub(other.run.began) > settledAfter {
@@ -196,6 +198,12 @@ func (s *Supervisor) exited(svc *service, r *run, err error) {
 		}
 	}
 	s.noteExit(svc, what, err)
+}
+
+// refuseFor has the requests for a stopped service refused for some time.
+func (s *Supervisor) refuseFor(svc *service, pause time.Duration) {
+	svc.retryAt = s.Now().Add(pause)
+	s.running[svc], s.unchecked = true, true
 }
 
 // isShareDown reports whether a service could not start because the share is out of reach, as it is in the first seconds
@@ -299,6 +307,7 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 		s.locked("start a service", func() {
 			r.process, _ = os.FindProcess(pid) // it cannot fail on Linux
 			r.basis, r.release, proceed = basis, release, !r.stopped
+			s.unwatched = true
 		})
 		return proceed
 	})

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -145,7 +146,7 @@ func (s *Supervisor) WatchSlices(ctx context.Context) error {
 	const every = 2 * time.Second
 	seen, noted := map[uint32]counters{}, map[string]time.Time{}
 	var all sharedLimit
-	for s.slices.bus != nil && wait.Sleep(ctx, every) == nil {
+	for s.slices.bus != nil && wait.Sleep(ctx, wait.Beat(every)) == nil {
 		err := panics.Try(s.Log, "watch slices", func() (err error) {
 			users := s.users()
 			// A site that has lost its last limit may have lost its unit too.
@@ -158,7 +159,7 @@ func (s *Supervisor) WatchSlices(ctx context.Context) error {
 			}
 			before := seen
 			seen = map[uint32]counters{}
-			processes := unit.Processes(func(uid uint32) bool { return users[uid] != nil })
+			processes := processesOf(users)
 			err = s.limitAll(ctx, &all, users, processes)
 			for uid, pids := range processes {
 				one := users[uid]
@@ -182,6 +183,55 @@ func (s *Supervisor) WatchSlices(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// cgroups is where the control groups are mounted.
+const cgroups = "/sys/fs/cgroup"
+
+// processesOf returns the processes of the users. It returns none unless a customer has any that the limits apply to,
+// since the self-test needs no limits.
+func processesOf(users map[uint32]*unit.Site) map[uint32][]int {
+	isCustomer := func(uid uint32) bool { return users[uid] != nil && users[uid].Domain != unit.SelfTest }
+	if !hasSlice(allSites, isCustomer) && !hasStrays(cgroups, "/system.slice", isCustomer) {
+		return nil
+	}
+	return unit.Processes(func(uid uint32) bool { return users[uid] != nil })
+}
+
+// hasSlice reports whether one of the users has a slice in dir. systemd removes a slice that is empty.
+func hasSlice(dir string, isUser func(uid uint32) bool) bool {
+	names, _ := site.FileNames(dir) // It is missing until the first user has a slice.
+	return slices.ContainsFunc(names, func(name string) bool {
+		var uid uint32
+		_, err := fmt.Sscanf(name, "user-%d.slice", &uid)
+		return err == nil && isUser(uid)
+	})
+}
+
+// hasStrays reports whether one of the users may have a process for adopt in a slice of services. That is much cheaper
+// than reading the process table.
+func hasStrays(root, slice string, isUser func(uid uint32) bool) bool {
+	names, _ := site.FileNames(root + slice)
+	if len(names) == 0 { // This server does not have the unified hierarchy.
+		return true
+	}
+	for _, name := range names {
+		group := slice + "/" + name
+		if strings.HasSuffix(name, ".slice") && hasStrays(root, group, isUser) {
+			return true
+		}
+		if !strayGroup().MatchString(group) {
+			continue
+		}
+		pids, _ := os.ReadFile(root + group + "/cgroup.procs") // The service may have stopped.
+		for pid := range strings.FieldsSeq(string(pids)) {
+			var stat unix.Stat_t
+			if unix.Stat("/proc/"+pid, &stat) == nil && isUser(stat.Uid) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func countersOf(uid uint32) (c counters) {

@@ -94,7 +94,18 @@ func (s *Supervisor) attach(svc *service, socket *os.File) error {
 // arm has Serve notice the next request for a service.
 func (s *Supervisor) arm(svc *service, op int) error {
 	fd := int(svc.socket.Fd())
+	svc.armed = true
 	return unix.EpollCtl(s.epoll, op, fd, &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLRDHUP | unix.EPOLLONESHOT, Fd: int32(fd)})
+}
+
+// rearm has Serve notice the next request for a service again, if it has noticed one.
+func (s *Supervisor) rearm(svc *service) {
+	if svc.armed {
+		return
+	}
+	if err := s.arm(svc, unix.EPOLL_CTL_MOD); err != nil {
+		s.Log.Error("cannot watch a socket", "site", svc.site.Domain, "error", err)
+	}
 }
 
 // detach takes a service's socket from it, without closing it.

@@ -5,6 +5,8 @@
 // systemd's socket units could do the starting, but thousands of them make every daemon-reload take many seconds,
 // and the budget and the cap on waiting requests need a daemon that has the sockets anyway. systemd provides the
 // control groups: each service runs in a scope in the slice of its user.
+//
+// Its loops rest while they have nothing to look after; see Supervisor.rest.
 package supervisor
 
 import (
@@ -55,7 +57,12 @@ type Supervisor struct {
 	alive    map[string]int       // by name: the runs that have not exited yet, including those that were told to stop
 	refusals map[string]*refusals // by domain
 	pressure pressure
+	census   census
+	sleepers map[*sleeper]bool
 	closed   bool
+
+	unchecked bool // a running service needs checkBacklogs
+	unwatched bool // a run has started since stopOutdated last read the bases
 }
 
 // service is a service with its socket.
@@ -63,6 +70,7 @@ type service struct {
 	unit.Service
 	site    *unit.Site
 	socket  *os.File
+	armed   bool         // Serve will notice the next request at the socket
 	chunked net.Listener // see listenChunked; nil for Apache
 	run     *run         // nil while it is stopped
 	retryAt time.Time    // until then its requests are refused, because it has failed; zero otherwise
@@ -80,7 +88,8 @@ type service struct {
 func (s *Supervisor) Open() (err error) {
 	s.sites, s.services, s.sockets = map[string]*unit.Site{}, map[string]*service{}, map[int32]*service{}
 	s.running, s.refusals, s.workers = map[*service]bool{}, map[string]*refusals{}, map[string]*service{}
-	s.due, s.alive = map[*service]bool{}, map[string]int{}
+	s.due, s.alive, s.sleepers = map[*service]bool{}, map[string]int{}, map[*sleeper]bool{}
+	s.siteLog.written = wait.NewSignal()
 	s.siteLog.path, s.caches.dir = s.SiteLog, s.SiteCache
 	s.slices.init(s.Units)
 	s.pressure.full = map[string]time.Time{}
@@ -130,6 +139,8 @@ func (s *Supervisor) load(domain string, inherited map[string]*os.File) (renewed
 		s.ClearNotice("*", domain)
 		delete(s.refusals, domain)
 	}
+	s.census.add(old, -1)
+	s.census.add(site, 1)
 	var wanted []unit.Service
 	if delete(s.sites, domain); site != nil {
 		s.sites[domain], wanted = site, site.Services
@@ -201,29 +212,50 @@ func (s *Supervisor) remove(svc *service) {
 
 func (s *Supervisor) configFile(name string) string { return filepath.Join(s.SiteRun, name+".conf") }
 
-// Serve starts services when requests arrive, and watches their backlogs, until ctx ends.
-func (s *Supervisor) Serve(ctx context.Context, alive func()) error {
-	events := make([]unix.EpollEvent, 64)
-	var checked time.Time
-	for ctx.Err() == nil {
-		alive()
-		n, err := unix.EpollWait(s.epoll, events, int(time.Second/checksPerSecond/time.Millisecond))
-		if err != nil && !errors.Is(err, unix.EINTR) {
-			return os.NewSyscallError("epoll_wait", err)
-		}
-		s.locked("start services", func() {
-			for _, event := range events[:max(n, 0)] {
-				if svc := s.sockets[event.Fd]; svc != nil {
-					s.wake(svc, event.Events&unix.EPOLLRDHUP != 0)
-				}
-			}
+// Serve starts services when requests arrive, until ctx ends.
+func (s *Supervisor) Serve(ctx context.Context) error {
+	fd, err := unix.FcntlInt(uintptr(s.epoll), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		return os.NewSyscallError("dup", err)
+	}
+	_ = unix.SetNonblock(fd, true) // Go then waits for it in its own poller. Otherwise, the first read fails.
+	epoll := os.NewFile(uintptr(fd), "epoll")
+	defer epoll.Close()
+	defer context.AfterFunc(ctx, func() { epoll.Close() })()
+	conn, _ := epoll.SyscallConn() // It fails only for a nil file.
+	for {
+		var failure error
+		err := conn.Read(func(uintptr) (found bool) {
+			s.locked("start services", func() { found, failure = s.takeEvents() })
+			return found || failure != nil
 		})
-		if now := s.Now(); now.Sub(checked) >= time.Second/checksPerSecond {
-			checked = now
-			s.locked("check waiting requests", s.checkBacklogs)
+		if ctx.Err() != nil {
+			return nil
+		}
+		if failure != nil || err != nil {
+			return errors.Join(failure, err)
 		}
 	}
-	return nil
+}
+
+// takeEvents attends to the services for which a request has arrived, and reports whether there were any. The caller
+// holds the lock, so that no event outlasts the run that has taken its request.
+func (s *Supervisor) takeEvents() (found bool, err error) {
+	var events [64]unix.EpollEvent
+	n, err := unix.EpollWait(s.epoll, events[:], 0) // Without a timeout, no signal interrupts it.
+	if err != nil {
+		return false, os.NewSyscallError("epoll_wait", err)
+	}
+	for _, event := range events[:n] {
+		if svc := s.sockets[event.Fd]; svc != nil {
+			svc.armed, s.unchecked = false, true
+			_ = panics.Try(s.Log, "start a service", func() error { // The other events would not be repeated.
+				s.wake(svc, event.Events&unix.EPOLLRDHUP != 0)
+				return nil
+			})
+		}
+	}
+	return n > 0, nil
 }
 
 // locked runs a unit of work under the lock. A panic is logged, so that one site cannot stop the others.
@@ -231,6 +263,7 @@ func (s *Supervisor) locked(work string, do func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_ = panics.Try(s.Log, work, func() error { do(); return nil })
+	s.wakeSleepers()
 }
 
 // Close stops all services. They finish their requests, and may outlive this process.

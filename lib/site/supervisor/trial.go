@@ -311,7 +311,7 @@ func (s *Supervisor) failStart(svc *service, pause time.Duration, err error) {
 	if !s.canKeepPrevious(svc) {
 		s.note(unit.NotStarted, svc.site.Domain, exitText(svc, "failed to start", err))
 		s.stop(svc)
-		svc.retryAt, s.running[svc] = s.Now().Add(pause), true
+		s.refuseFor(svc, pause)
 		return
 	}
 	old := svc.previous

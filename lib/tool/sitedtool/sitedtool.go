@@ -112,8 +112,9 @@ func (g *grammar) Run(c *cli.Context) error {
 	serving := watchdog.Worker("serve", time.Minute)
 	defer s.Close()
 	return daemon.RunWithin(c, s.Log, 2*time.Second, watchdog.Member(), restarter,
-		daemon.Member{Name: "serve", Run: func(ctx context.Context) error { return s.Serve(ctx, serving.Alive) }},
+		daemon.Member{Name: "serve", Run: s.Serve},
 		daemon.Member{Name: "control", Run: func(ctx context.Context) error { return s.Control(ctx, daemon.Ready) }},
+		daemon.Member{Name: "backlogs", Run: func(ctx context.Context) error { return s.WatchBacklogs(ctx, serving.Alive) }},
 		daemon.Member{Name: "reclaim", Run: s.Reclaim},
 		daemon.Member{Name: "requests", Run: s.WatchRequests},
 		daemon.Member{Name: "caches", Run: s.PruneCaches},
