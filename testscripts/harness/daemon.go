@@ -13,6 +13,7 @@ import (
 
 	"iwx/lib/sys/flock"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/process"
 )
 
 // daemons is the key under which a script keeps those it has started, by root.
@@ -44,12 +45,13 @@ func start(ts *testscript.TestScript, neg bool, args []string) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // a node of a killed test would go on asking for its manager
 	cmd.Env = []string{"PATH=" + ts.Getenv("PATH"), "HOME=/no-home", "TMPDIR=" + ts.Getenv("TMPDIR"), "TZ=UTC", "GORACE=" + raceOptions, "SSL_CERT_FILE=" + ts.Getenv("SSL_CERT_FILE")}
 	ts.Check(cmd.Start())
+	started, err := process.Get(cmd.Process.Pid)
+	ts.Check(err)
 	ended := make(chan struct{})
 	go func() { cmd.Wait(); close(ended) }()
 	running(ts)[root] = cmd
 	ts.Defer(func() {
-		cmd.Process.Signal(syscall.SIGCONT)
-		cmd.Process.Kill()
+		killTrees([]process.Process{started}) // A killed daemon cannot end its helpers.
 		<-ended
 	})
 	if neg {

@@ -84,6 +84,9 @@
 // [!authority] skip. These conditions hold only in the services tier (see package testenv), and so does [services],
 // which is for scripts that merely take long. [ipv6] holds in both tiers, if the machine has the address ::1.
 //
+// A script must leave no process running. The harness ends what its commands have started, and the servers that
+// leftovers.go lists. Any other process that is still there after $WAIT is killed, and fails the script.
+//
 // Golden outputs are compared with cmp after norm, and updated with
 // go test ./testscripts/tools/AREA -update.
 package harness

@@ -145,7 +145,9 @@ func setup(env *testscript.Env) error {
 	for name, dir := range map[string]string{"M": "mgr", "W1": "web1", "W2": "web2", "W3": "web3"} {
 		env.Setenv(name, filepath.Join(env.WorkDir, dir))
 	}
-	env.Defer(func() { endServers(env.WorkDir) })
+	if err := watchProcesses(env, testenv.Root()); err != nil {
+		return err
+	}
 	env.Setenv("TOOLS", toolsDir())
 	env.Setenv("BLOCK", block)
 	packaging, err := filepath.Abs("../../../packaging")

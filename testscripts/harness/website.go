@@ -10,10 +10,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
@@ -147,29 +145,6 @@ func fpm(ts *testscript.TestScript, neg bool, args []string) {
 		_, err := os.Stat(filepath.Join(root, p.PID))
 		return err == nil
 	})
-}
-
-// endServers ends the servers below a directory that are left: they would answer for the next script with these addresses. If
-// the script has ended a server, a tool's reload fails, and the tool starts the server again.
-func endServers(dir string) {
-	for found := true; found; time.Sleep(time.Millisecond) {
-		found = false
-		list, _ := process.List()
-		for _, p := range list {
-			if !slices.Contains([]string{"apache", "nginx", "haproxy", "master", "iwx-sited", "php-fpm"}, strings.TrimRight(p.Name, "0123456789.")) || p.State == 'Z' {
-				continue
-			}
-			args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.PID))
-			cwd, _ := os.Readlink(fmt.Sprintf("/proc/%d/cwd", p.PID)) // Postfix's master has no path in its arguments
-			// The relay of a web application has the site's home only in its environment.
-			environment, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", p.PID))
-			if strings.Contains(string(args)+" "+cwd+" "+string(environment), dir+"/") {
-				found = true
-				_ = syscall.Kill(-p.PID, syscall.SIGKILL) // with its workers, if it leads them
-				_ = syscall.Kill(p.PID, syscall.SIGKILL)
-			}
-		}
-	}
 }
 
 // layOut makes the directories and the configuration of a web server for ROOT and
