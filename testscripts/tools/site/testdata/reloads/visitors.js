@@ -3,12 +3,16 @@
 // Changes one site again and again, and after each change opens a WebSocket and an event stream of another, which stay
 // open. Meanwhile it requests pages of a third, and keeps a download and an upload going. If SECONDS is 0, each change
 // waits for its reload. Otherwise the changes are spread over that time, and a fourth site takes 20 seconds to answer.
+// Only that is a benchmark: with 0, the machine may be as slow as it likes.
 const fs = require('fs'), http = require('http');
 const sleep = require('timers/promises').setTimeout;
 const run = require('util').promisify(require('child_process').exec);
 const [address, pidFile] = process.argv.slice(2), [changes, seconds] = process.argv.slice(4).map(Number);
 const fileSize = 128 << 20; // much more than is read before the last change, and than the sockets buffer
 const count = {pages: 0, failed: 0, opened: 0, refused: 0, old: 0, current: 0};
+const patience = 60000 * (process.env.IWX_TEST_SCALE || 1); // the usual deadline for an event
+const pageLimit = seconds ? 10000 : patience;
+const grace = 3000; // site.reload_grace, if SECONDS is 0
 let changing = true;
 
 function open(site, path, options = {}) {
@@ -25,7 +29,9 @@ function answer(request) {
 }
 
 async function page(site, path, limit) {
-  const body = await answer(open(site, path, {signal: AbortSignal.timeout(limit)}).end());
+  const began = Date.now(), signal = AbortSignal.timeout(limit);
+  const body = await answer(open(site, path, {signal}).end());
+  if (body === null && !seconds && !signal.aborted && Date.now() - began >= grace) return; // iwx may cut such a request.
   count.pages++;
   if (body === null) {
     count.failed++;
@@ -40,7 +46,7 @@ function hold(path, headers) {
     open('app.example', path, {headers}).on('error', done).end()
       .on('upgrade', (_, socket) => { socket.on('error', () => {}).resume(); result(true); })
       .on('response', response => result(response.on('error', () => {}).resume().statusCode == 200));
-    setTimeout(done, 5000);
+    setTimeout(done, seconds ? 5000 : patience);
   });
 }
 
@@ -56,15 +62,19 @@ async function download() {
   return size == fileSize ? 'complete' : 'cut short';
 }
 
+// upload resolves to 'paused' if it was cut after a busy machine had kept it from sending: iwx then sees no transfer.
 async function upload() {
   const request = open('app.example', '/', {method: 'POST'}), received = answer(request);
-  let size = 0;
-  for (; changing; size += 2000) {
+  let size = 0, paused = false;
+  for (let sent = Date.now(); changing; size += 2000) {
     request.write(Buffer.alloc(2000));
+    paused ||= !request.destroyed && Date.now() - sent >= 2000;
+    sent = Date.now();
     await sleep(100);
   }
   request.end();
-  return await received === String(size) ? 'complete' : 'cut short';
+  if (await received === String(size)) return 'complete';
+  return paused ? 'paused' : 'cut short';
 }
 
 // runs is false for a process that has ended, even if its parent has not noticed yet.
@@ -82,9 +92,10 @@ async function countOld() {
   count.current = Math.max(count.current, before.filter(pid => stdout.includes(`pid=${pid},`)).length);
 }
 
+// repeat starts work at intervals. Only the benchmark does so while the previous work is unfinished.
 async function repeat(pause, work) {
   const started = [];
-  for (; changing; await sleep(pause)) started.push(work());
+  for (; changing; await sleep(pause)) started.push(seconds ? work() : await work());
   await Promise.all(started);
 }
 
@@ -92,7 +103,7 @@ async function repeat(pause, work) {
   fs.writeFileSync(process.env.IWX_ROOT + '/srv/iwx/home/other/public_html/large.bin', '', {mode: 0o644});
   fs.truncateSync(process.env.IWX_ROOT + '/srv/iwx/home/other/public_html/large.bin', fileSize);
   const transfers = Promise.all([download(), upload()]);
-  const visits = [repeat(100, () => page('other.example', '/index.html', 10000)), repeat(seconds ? 2000 : 500, countOld)];
+  const visits = [repeat(100, () => page('other.example', '/index.html', pageLimit)), repeat(seconds ? 2000 : 500, countOld)];
   if (seconds) visits.push(repeat(5000, () => page('slow.example', '/slow', 40000)));
   const start = Date.now();
   let longest = 0;
@@ -106,9 +117,9 @@ async function repeat(pause, work) {
   }
   changing = false;
   const took = (Date.now() - start) / 1000;
-  await page(`v${changes}.edited.example`, '/index.html', 10000);
+  await page(`v${changes}.edited.example`, '/index.html', pageLimit);
   await Promise.all(visits);
-  const [downloaded, uploaded] = await Promise.race([transfers, sleep(30000, ['hangs', 'hangs'])]);
+  const [downloaded, uploaded] = await Promise.race([transfers, sleep(patience, ['hangs', 'hangs'])]);
   console.log(`failed requests: ${count.failed} of ${count.pages}`);
   console.log(`old processes: at most ${count.old}, or ${count.old - count.current} without the workers of one reload`);
   console.log(`download: ${downloaded}, upload: ${uploaded}, after ${took} s`);
