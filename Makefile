@@ -157,7 +157,8 @@ SCRIPTS ?= testscripts/lab$(addprefix /,$(filter bare el,$(RELEASE)))
 # The installed kernel, or that of testing: see testscripts/lab/kernel. firewalld needs the latter, and so
 # do processors with AMX, whose registers older kernels cannot restore in user mode.
 KERNEL ?= $(if $(filter el,$(RELEASE))$(shell grep -m 1 -ow amx_tile /proc/cpuinfo),testing,installed)
-LAB = $(if $(filter testing,$(KERNEL)),kernel=$$(./testscripts/lab/kernel) && PATH=$$kernel:$$PATH )$(GO) run ./testscripts/lab -dist $(DIST)
+# go run does not pass SIGTERM on, so the lab gets it when go ends.
+LAB = $(if $(filter testing,$(KERNEL)),kernel=$$(./testscripts/lab/kernel) && PATH=$$kernel:$$PATH && )exec $(GO) run -exec 'setpriv --pdeathsig TERM' ./testscripts/lab -dist $(DIST)
 CHOSEN = $(shell ls $(SCRIPTS) | sed -n 's/\.txtar$$//p' | grep -E '$(RUN)')
 lab: packages $(if $(filter mail packages upgrade wordpress,$(CHOSEN)),later)
 	./testscripts/run/prepare lab $(RELEASE)

@@ -16,13 +16,16 @@ import (
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"iwx/lib/sys/testenv"
 )
 
 // session is a running script.
 type session struct {
-	lab  *Lab
-	name string
-	ctx  context.Context // ends with the script's time
+	lab   *Lab
+	name  string
+	ctx   context.Context // ends with the script's time
+	abort context.CancelCauseFunc
 
 	asking  *asking         // the client, between load and load-ends
 	rented  bool            // the lab simulates a provider
@@ -40,6 +43,7 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	servers NAME...         start more servers, with iwx installed and not set up
 //	alone SERVER            reserve a processor for that server
 //	memory SIZE             before these: give the servers this much memory, such as 2G
+//	limit TIME              fail if the rest of the script takes longer than this, such as 30m
 //	on SERVER CMD...        run a command there; "! on" expects it to fail
 //	client CMD...           run a command on the client, in the cluster's network
 //	given FILE on|client …  run a command with this file as its standard input
@@ -77,13 +81,15 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	tests SERVER PACKAGE [VARIABLE=VALUE...]
 //	                        run a package's tests there, also those with the tag lab
 //
-// "exec on SERVER CMD... &" runs in the background until "wait".
+// "exec on SERVER CMD... &" runs in the background until "wait". A script that cannot pass on the installed kernel has
+// the line "# needs KERNEL=testing".
 func (s *session) Commands() map[string]scriptCommand {
 	return map[string]scriptCommand{
 		"cluster":      s.cluster,
 		"servers":      s.servers,
 		"alone":        s.alone,
 		"memory":       s.memory,
+		"limit":        s.limit,
 		"on":           s.remote("on"),
 		"client":       s.remote("client"),
 		"given":        s.given,
@@ -147,6 +153,16 @@ func (s *session) memory(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Defer(func() { s.lab.memory.Store(nil) })
 }
 
+func (s *session) limit(ts *testscript.TestScript, neg bool, args []string) {
+	never(ts, neg)
+	usage(ts, len(args) == 1, "limit TIME")
+	limit, err := time.ParseDuration(args[0])
+	ts.Check(err)
+	limit = testenv.Limit(limit)
+	timer := time.AfterFunc(limit, func() { s.abort(fmt.Errorf("the script has reached its limit of %v", limit)) })
+	ts.Defer(func() { timer.Stop() })
+}
+
 func (s *session) takeovers(ts *testscript.TestScript, neg bool, args []string) {
 	never(ts, neg)
 	usage(ts, len(args) == 4, "takeovers N MANAGER STANDBY SCRIPT")
@@ -196,7 +212,7 @@ func (s *session) run(ts *testscript.TestScript, stdin io.Reader, stdout, stderr
 	}
 	cmd := exec.CommandContext(s.ctx, filepath.Join(s.lab.bin(), args[0]), args[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.Dir = stdin, stdout, stderr, ts.MkAbs(".")
-	cmd.Env = append(os.Environ(), "PATH="+ts.Getenv("PATH"), "PWD="+cmd.Dir)
+	cmd.Env = append(os.Environ(), "PATH="+ts.Getenv("PATH"), "PWD="+cmd.Dir, s.lab.mark())
 	return cmd.Run()
 }
 
@@ -278,7 +294,9 @@ func (s *session) waitFor(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	wanted := matcher(ts, pattern)
 	s.target(ts, args)
+	late := fmt.Sprintf("not within %v: %s", s.lab.wait, strings.Join(args, " "))
 	deadline := time.After(s.lab.wait)
+	defer time.AfterFunc(2*s.lab.wait, func() { s.abort(errors.New(late)) }).Stop() // A try may hang.
 	defer time.AfterFunc(s.lab.wait/5, func() {
 		fmt.Fprintf(os.Stderr, "lab: %s, in %s, is still waiting for: %s %s\n", s.name, s.lab.dir, pattern, strings.Join(args, " "))
 	}).Stop()
@@ -296,7 +314,7 @@ func (s *session) waitFor(ts *testscript.TestScript, neg bool, args []string) {
 			case <-s.ctx.Done():
 				failed = s.ctx.Err().Error()
 			case <-deadline:
-				failed = fmt.Sprintf("not within %v: %s", s.lab.wait, strings.Join(args, " "))
+				failed = late
 			}
 		}
 		ts.Stdout().Write(out.Bytes())

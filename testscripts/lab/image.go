@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -205,6 +206,8 @@ func build(ctx context.Context, r Recipe, dir string) error {
 	cmd := exec.CommandContext(ctx, "bash", filepath.Join(recipe, "build"), work, r.Suite, mirror)
 	cmd.Stdout, cmd.Stderr = &log, &log
 	cmd.Env = append(os.Environ(), "BASE="+r.Base, "POLICY="+policyDir())
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) } // Its children would go on for minutes.
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("building the disk image: %w\n%s", err, lastLines(log.String(), 30))
 	}

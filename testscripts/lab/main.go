@@ -124,6 +124,9 @@ func run(args []string) error {
 		if scripts = o.ledger.pending(ctx, scripts); len(scripts) == 0 {
 			return nil
 		}
+		if !slices.ContainsFunc(scripts, func(script string) bool { return checkKernel(script, o.system) == nil }) {
+			return checkKernel(scripts[0], o.system) // Otherwise, the scripts that can run do.
+		}
 		limited, cancel := context.WithTimeout(ctx, o.limit)
 		defer cancel()
 		ctx = limited

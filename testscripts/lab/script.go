@@ -147,22 +147,33 @@ func (l *Lab) script(ctx context.Context, file string) (r result) {
 		r.failed, r.log = true, err.Error()
 		return r
 	}
+	if err := checkKernel(file, l.system); err != nil {
+		r.failed, r.log = true, err.Error()
+		return r
+	}
 	ctx, cancel := context.WithTimeout(ctx, l.scriptLimit)
 	defer cancel()
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	defer l.endClientsAfter(ctx)()
 	work := filepath.Join(l.dir, "work")
 	if err := errors.Join(os.RemoveAll(work), os.MkdirAll(work, 0o700)); err != nil {
 		r.failed, r.log = true, err.Error()
 		return r
 	}
 	l.cutAll() // servers of the script before
-	s := &session{lab: l, ctx: ctx, name: r.name}
+	s := &session{lab: l, ctx: ctx, abort: abort, name: r.name}
 	log := &verdict{verbose: l.verbose}
 	log.do(func() {
 		testscript.RunT(log, testscript.Params{
 			Files: []string{file}, Cmds: s.Commands(), Setup: s.setup, Condition: s.condition, WorkdirRoot: work,
-			RequireUniqueNames: true, RequireExplicitExec: true, Deadline: begin.Add(l.scriptLimit),
+			RequireUniqueNames: true, RequireExplicitExec: true,
 		})
 	})
+	if ctx.Err() != nil { // A killed program may have passed for an expected failure.
+		log.failed = true
+		log.Log("ended early:", context.Cause(ctx))
+	}
 	r.failed, r.figures, r.log = log.failed, s.figures.String(), log.text.String()
 	return r
 }
@@ -182,6 +193,8 @@ func (s *session) setup(env *testscript.Env) error {
 	if err != nil {
 		return err
 	}
+	env.Vars = append(env.Vars, s.lab.mark())
+	env.Defer(s.lab.endClients)
 	env.Setenv("PATH", s.lab.bin()+":"+browser+":"+os.Getenv("PATH"))
 	env.Setenv("SCRIPT", s.name)                        // a script with symbolic links to it has several names
 	env.Setenv("CUTS", cmp.Or(os.Getenv("CUTS"), "20")) // for the command takeovers

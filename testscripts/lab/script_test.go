@@ -125,6 +125,12 @@ func TestCommands(t *testing.T) {
 		{"tests web1 iwx/lib/nothing", "iwx/lib/nothing"},
 		{"power-off web9", "there is no server web9"},
 		{"power-off web1", ""}, // it is off
+		{"wait-for client sh -c 'sleep 1000; true'", "not within 300ms: client sh"},
+		{"exec sh -c 'sleep 1000 & touch begun; wait' &\nwait-for client test -e begun\non web1 false", "exit status 1"},
+		{"limit 1ms\nexec sh -c 'sleep 1000; true' &\nwait", "has reached its limit"},
+		{"limit 1ms\n! exec sleep 1000\n! exec sleep 1000", "has reached its limit"},
+		{"limit 1h\nexec true", ""},
+		{"# needs KERNEL=testing", "try needs the kernel of Debian testing; run: make lab KERNEL=testing"},
 		{"no-such-command", "unknown command"},
 		{"skip", "skipped:"},
 	}
@@ -141,6 +147,24 @@ func TestCommands(t *testing.T) {
 		if r.failed != (tt.want != "") || !strings.Contains(r.log, tt.want) {
 			t.Errorf("%s\nfailed %v, log:\n%s\nwant %q", tt.script, r.failed, r.log, tt.want)
 		}
+	}
+}
+
+func TestInterruptEndsAStep(t *testing.T) {
+	s := local(t)
+	file, begun := filepath.Join(s.lab.dir, "try.txtar"), filepath.Join(s.lab.dir, "begun")
+	if err := os.WriteFile(file, []byte("# tries\nexec sh -c 'sleep 1000 & touch "+begun+"; wait'\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	ctx, interrupt := context.WithCancel(s.ctx)
+	defer interrupt()
+	ended := make(chan result, 1)
+	go func() { ended <- s.lab.script(ctx, file) }()
+	testenv.Until(t, "the step has begun", func() bool { _, err := os.Stat(begun); return err == nil })
+	interrupt()
+	testenv.Until(t, "the script has ended", func() bool { return len(ended) > 0 })
+	if r := <-ended; !r.failed || !strings.Contains(r.log, "ended early") {
+		t.Errorf("failed %v, log: %s", r.failed, r.log)
 	}
 }
 
