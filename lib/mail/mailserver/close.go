@@ -60,8 +60,11 @@ func (p *proxyRules) chains() (input string) {
 
 // isGuarded reports whether the kernel has the rules for p, or none for nil. Without nftables there is nothing to do.
 func (p *proxyRules) isGuarded(ctx context.Context) bool {
+	if proxyTable.Has(ctx, p.chains()) {
+		return true
+	}
 	_, err := command.Output(ctx, "nft", "list", "tables")
-	return err != nil || proxyTable.Has(ctx, p.chains())
+	return err != nil
 }
 
 // guard gives the kernel the rules for p, in the place of former ones.

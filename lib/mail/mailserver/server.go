@@ -56,7 +56,7 @@ func (a *Applier) find(ctx context.Context, item converge.Item) (*server, error)
 		return nil, lacks("Dovecot")
 	}
 	var err error
-	if s.libexec, err = command.Output(ctx, "doveconf", "-d", "-h", "libexec_dir"); err != nil {
+	if s.libexec, err = command.Recall(ctx, nil, "doveconf", "-d", "-h", "libexec_dir"); err != nil {
 		return nil, err
 	}
 	for _, protocol := range []string{"imap", "pop3", "lmtp"} {
@@ -64,7 +64,7 @@ func (a *Applier) find(ctx context.Context, item converge.Item) (*server, error)
 			return nil, lacks("Dovecot's " + protocol)
 		}
 	}
-	version, err := command.Output(ctx, "dovecot", "--version")
+	version, err := command.Recall(ctx, nil, "dovecot", "--version")
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +116,8 @@ func PlacesAt(root string) Places {
 }
 
 func (p Places) postconf(ctx context.Context, args ...string) (string, error) {
-	out, err := command.Output(ctx, "postconf", append([]string{"-c", p.Postfix}, args...)...)
+	files := []string{filepath.Join(p.Postfix, "main.cf"), filepath.Join(p.Postfix, "master.cf")}
+	out, err := command.Recall(ctx, files, "postconf", append([]string{"-c", p.Postfix}, args...)...)
 	if err == nil && len(args) > 0 && args[0] == "-e" {
 		err = p.backdate()
 	}
