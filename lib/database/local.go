@@ -96,21 +96,31 @@ func (s *Server) OptionsError(lines []string) error {
 		"run iwx-cluster-setup enable database on the manager; or change them on that server as described in iwx-database(7), then: systemctl restart mariadb")
 }
 
-// ReplicaStatus returns the columns of SHOW SLAVE STATUS by name; none if the server is no replica.
-func (s *Server) ReplicaStatus(ctx context.Context) (map[string]string, error) {
+// ReplicaStatus returns the columns of SHOW SLAVE STATUS by name; none if the server is no replica. It adds the values of
+// variables, such as @@version, which saves starting the client again.
+func (s *Server) ReplicaStatus(ctx context.Context, variables ...string) (map[string]string, error) {
+	statements := "SHOW SLAVE STATUS"
+	if variables != nil {
+		statements += "; SELECT " + strings.Join(variables, ", ")
+	}
 	ctx, cancel := fault.WithTimeout(ctx, AskLimit, s.String())
 	defer cancel()
-	cmd := s.AsAdmin(ctx, ClientProgram, "--connect-timeout=10", "--batch", "--default-character-set=binary", "--column-names", "--execute=SHOW SLAVE STATUS")
+	cmd := s.AsAdmin(ctx, ClientProgram, "--connect-timeout=10", "--batch", "--default-character-set=binary", "--column-names", "--execute="+statements)
 	var out bytes.Buffer
 	cmd.Stdout = &out
 	if err := s.RunClient(ctx, cmd, nil); err != nil {
 		return nil, err
 	}
-	head, row, _ := strings.Cut(strings.TrimSuffix(out.String(), "\n"), "\n")
-	names, values := strings.Split(head, "\t"), strings.Split(row, "\t")
+	lines := strings.Split(strings.TrimSuffix(out.String(), "\n"), "\n")
 	status := map[string]string{}
-	for i := 0; row != "" && i < min(len(names), len(values)); i++ {
-		status[names[i]] = values[i]
+	if variables != nil && len(lines) == 2 { // An empty result has no heading.
+		return status, nil
+	}
+	for result := 0; result+1 < len(lines); result += 2 {
+		names, values := strings.Split(lines[result], "\t"), strings.Split(lines[result+1], "\t")
+		for i := range min(len(names), len(values)) {
+			status[names[i]] = values[i]
+		}
 	}
 	return status, nil
 }

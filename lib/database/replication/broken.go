@@ -185,15 +185,17 @@ func (r *Replica) Seal(ctx context.Context, diskFails bool) error {
 // syncLapse is how long an observation of noteSync counts. The manager makes one every five seconds.
 const syncLapse = 15 * time.Second
 
+// findSync prints two rows while the primary waits for a replica.
+const findSync = "SHOW GLOBAL STATUS WHERE Variable_name IN " +
+	"('Rpl_semi_sync_master_status', 'Rpl_semi_sync_master_clients') AND Value IN ('ON', '1')"
+
 // noteSync keeps a file fresh while the primary waits for the replica before it confirms a commit. A primary that does
 // not answer leaves the file as it is. The file names the current log, because a restarted primary begins a new one and
-// at first waits for no replica.
-func (r *Replica) noteSync(ctx context.Context) {
-	rows, err := r.server.Query(ctx, "SHOW GLOBAL STATUS WHERE Variable_name IN "+
-		"('Rpl_semi_sync_master_status', 'Rpl_semi_sync_master_clients') AND Value IN ('ON', '1')", "SHOW MASTER STATUS")
+// at first waits for no replica. rows are the results of findSync and SHOW MASTER STATUS.
+func (r *Replica) noteSync(rows []string) {
 	if len(rows) == 3 {
 		_ = os.WriteFile(r.inSync, []byte(database.Columns(rows[2])[0]), 0o600) // Without it, the replica needs the whole log.
-	} else if err == nil {
+	} else {
 		_ = os.Remove(r.inSync)
 	}
 }

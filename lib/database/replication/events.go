@@ -10,12 +10,23 @@ import (
 // A replica stores every event as SLAVESIDE_DISABLED, whether or not it is enabled on the primary. So the primary marks
 // the enabled ones with the originator 0, which no server has, and which ALTER EVENT resets.
 
-// markEvents updates the marks. They are logged as statements, since the table's columns differ between versions.
+// findMarks prints a statement for each mark that is wrong.
+const findMarks = `SELECT CONCAT('UPDATE mysql.event SET modified = modified, originator = ', status = 'DISABLED',
+	' WHERE db = _utf8 0x', HEX(db), ' AND name = _utf8 0x', HEX(name)) FROM mysql.event WHERE status = IF(originator = 0, 'DISABLED', 'ENABLED')`
+
+// markEvents updates the marks.
 func markEvents(ctx context.Context, s *database.Server) error {
-	marks, err := s.Query(ctx, `SELECT CONCAT('UPDATE mysql.event SET modified = modified, originator = ', status = 'DISABLED',
-		' WHERE db = _utf8 0x', HEX(db), ' AND name = _utf8 0x', HEX(name)) FROM mysql.event WHERE status = IF(originator = 0, 'DISABLED', 'ENABLED')`)
+	marks, err := s.Query(ctx, findMarks)
 	if marks == nil {
 		return err
+	}
+	return writeMarks(ctx, s, marks)
+}
+
+// writeMarks runs what findMarks has printed. It is logged as statements, since the table's columns differ between versions.
+func writeMarks(ctx context.Context, s *database.Server, marks []string) error {
+	if len(marks) == 0 {
+		return nil
 	}
 	return s.Exec(ctx, append([]string{"SET binlog_format = STATEMENT"}, marks...)...)
 }

@@ -37,22 +37,19 @@ const acknowledging = "SET GLOBAL rpl_semi_sync_slave_enabled = ON, rpl_semi_syn
 // primary. It leaves a replica alone that an administrator has stopped, and returns the status.
 // Unless there is doubt, it does not ask the primary while the replica keeps reading the same log.
 func (r *Replica) Resume(ctx context.Context, doubt bool, ask func() (*Primary, error)) (map[string]string, error) {
-	status, err := r.status(ctx, false)
+	const acknowledges, applied = "@@rpl_semi_sync_slave_enabled", "@@gtid_slave_pos"
+	status, err := r.status(ctx, false, acknowledges, applied)
 	if rec := r.read(); status["Master_User"] != database.ReplicaUser || rec.Ahead || rec.Attach != nil {
 		return status, err
 	}
-	rows, err := r.server.Query(ctx, "SELECT @@rpl_semi_sync_slave_enabled", "SELECT @@gtid_slave_pos")
-	if err != nil {
-		return status, err
-	}
 	failed := status["Slave_IO_Running"] == "No" && status["Last_IO_Errno"] != lostLog && (status["Last_IO_Errno"] != "0" || status["Master_Server_Id"] == "0")
-	due := (rows[0] != "1" || failed) && status["Last_SQL_Errno"] == "0"
+	due := (status[acknowledges] != "1" || failed) && status["Last_SQL_Errno"] == "0"
 	if log := r.progress().Log; log.Name != "" && log.Name == status["Master_Log_File"] {
 		if r.advance(progress{log, status["Gtid_IO_Pos"]}); !due && !doubt && status["Slave_IO_Running"] == "Yes" {
 			return status, nil
 		}
 	}
-	status["Gtid_IO_Pos"] = cmp.Or(status["Gtid_IO_Pos"], rows[1])
+	status["Gtid_IO_Pos"] = cmp.Or(status["Gtid_IO_Pos"], status[applied])
 	switch p, err := ask(); {
 	case p == nil || p.Error != "":
 		return status, err
@@ -76,9 +73,9 @@ var failedTable = input.Pattern(`^Could not execute \w+ event on table ([^.]+)\.
 
 // status is ReplicaStatus, but first gets the replica past an error in a MEMORY table. Such a table is empty after a
 // restart or a physical copy, so missing rows are ignored until Keep finds that the replica has caught up.
-func (r *Replica) status(ctx context.Context, promoting bool) (map[string]string, error) {
+func (r *Replica) status(ctx context.Context, promoting bool, variables ...string) (map[string]string, error) {
 	for {
-		status, err := r.server.ReplicaStatus(ctx)
+		status, err := r.server.ReplicaStatus(ctx, variables...)
 		full, mismatch := status["Last_SQL_Errno"] == "1114", status["Last_SQL_Errno"] == "1032" || status["Last_SQL_Errno"] == "1062"
 		m := failedTable().FindStringSubmatch(database.Columns(status["Last_SQL_Error"])[0])
 		if m == nil || !full && !mismatch || status["Master_User"] != database.ReplicaUser || status["Slave_SQL_Running"] == "Yes" || status["Slave_IO_Running"] == "No" && !promoting {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"slices"
 	"strings"
 
 	"iwx/lib/database"
@@ -55,9 +56,17 @@ func (r *Replica) Lead(ctx context.Context, hasStandby bool) error {
 	if !hasStandby && !r.read().Exact { // a physical copy still needs ignore_db_dirs
 		return r.setOptions("")
 	}
-	r.noteSync(ctx)
-	if err := markEvents(ctx, r.server); err != nil {
+	rows, err := r.server.Query(ctx, findSync, "SHOW MASTER STATUS", findMarks) // Each query would start a client.
+	if err != nil {
 		return err // if root cannot log in, nothing could make the server writable after a boot
+	}
+	firstMark := slices.IndexFunc(rows, func(row string) bool { return strings.HasPrefix(row, "UPDATE ") })
+	if firstMark < 0 {
+		firstMark = len(rows)
+	}
+	r.noteSync(rows[:firstMark])
+	if err := writeMarks(ctx, r.server, rows[firstMark:]); err != nil {
+		return err
 	}
 	return r.setOptions(primaryOptions)
 }
