@@ -113,6 +113,12 @@ func Failed(ctx context.Context, units ...string) (failed []string) {
 
 // allAre reports whether a property of all units has a value.
 func allAre(ctx context.Context, property, value string, units []string) (bool, error) {
+	if property == "ActiveState" {
+		states, err := activeStates(ctx, units)
+		if err == nil {
+			return slices.Equal(states, slices.Repeat([]string{value}, len(units))), nil
+		}
+	}
 	values, _, err := systemctl(ctx, "show --value --property="+property, units...)
 	return err == nil && slices.Equal(strings.Fields(values), slices.Repeat([]string{value}, len(units))), err
 }
