@@ -17,6 +17,7 @@ import (
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/filewatch"
 	"iwx/lib/sys/wait"
 )
 
@@ -43,7 +44,7 @@ type BlockWatcher struct {
 	ended    time.Time
 	took     time.Duration
 
-	watch        daemon.FileWatch // of the sources
+	watch        *filewatch.Watcher // of the sources; nil before the first review
 	sourcesStamp string
 	stamped      time.Time // when sourcesStamp was taken
 }
@@ -53,7 +54,6 @@ func (w *BlockWatcher) Check(ctx context.Context) error {
 	front := w.front()
 	if !front.HTTP && !front.HTTPFails && !front.HTTPS.IsValid() {
 		w.stamp = ""
-		w.watch.Close()
 		return w.record(nil)
 	}
 	began, stamp := w.Server.Now(), w.stampOf(front)
@@ -81,12 +81,17 @@ func (w *BlockWatcher) Check(ctx context.Context) error {
 	}
 	w.ended = w.Server.Now()
 	w.took = wait.Since(began, w.ended)
+	w.stamped = time.Time{} // An event may still be on its way.
 	if ctx.Err() != nil || w.stampOf(front) != stamp {
 		return nil // The review may have seen half of a change.
 	}
 	// With other sources, the stamp no longer matches, so the next call reviews again and knows that they were stable.
 	w.sources, w.stamp, w.rejected = all.Sources, stamp, all.Rejected
-	w.watch.Watch(w.sources)
+	if w.watch == nil {
+		w.watch = filewatch.New()
+		context.AfterFunc(ctx, w.watch.Close)
+	}
+	w.watch.Add(w.sources...)
 	w.stamped = time.Time{}
 	return w.record(all.Faults)
 }
@@ -124,7 +129,11 @@ func (w *BlockWatcher) front() vhost.Front {
 // stampOf returns a text that changes with the front, and with each source of the last review.
 func (w *BlockWatcher) stampOf(front vhost.Front) string {
 	now := w.Server.Now()
-	if w.watch.Changed() || wait.Since(w.stamped, now) >= daemon.SafetyNet {
+	changed := w.watch != nil && w.watch.Changed()
+	if changed {
+		w.watch.Add(w.sources...) // A file may have been replaced.
+	}
+	if changed || wait.Since(w.stamped, now) >= daemon.SafetyNet {
 		var text strings.Builder
 		for _, path := range w.sources {
 			fmt.Fprintln(&text, path, atomicfile.Stamp(path))
