@@ -18,7 +18,7 @@ const (
 // Keeper keeps a server converged to its profile while its daemon runs. It is safe for
 // concurrent use.
 type Keeper struct {
-	// OnChange is called when Desired or Status has changed. It must neither block nor call the keeper.
+	// OnChange is called when Desired has changed, and after each check. It must neither block nor call the keeper.
 	OnChange func()
 
 	converger *Converger
@@ -185,7 +185,7 @@ func (k *Keeper) check(ctx context.Context, scope scope) error {
 	if !status.equal(&k.status) {
 		k.status = status
 		k.changed.Set()
-		k.OnChange()
 	}
+	k.OnChange() // After a boot, a check restores files without changing the status.
 	return err
 }
