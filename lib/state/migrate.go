@@ -5,9 +5,11 @@ import (
 	"embed"
 	"fmt"
 	"os"
+	"time"
 
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 // Migrations are applied in order, each in one transaction. The number of a file is that of the
@@ -91,7 +93,11 @@ func (s *Store) migrate(ctx context.Context) error {
 // without waiting, so that a copy of the file alone is nearly current. It does
 // nothing if nothing was committed since the last time.
 func (s *Store) Checkpoint(ctx context.Context) error {
-	stamp := atomicfile.Stamp(s.names[0] + "-wal")
+	const longestCommit = 5 * time.Second // A commit counts only after its pages have reached the disk.
+	wal := s.names[0] + "-wal"
+	stamp := atomicfile.Stamp(wal)
+	info, statErr := os.Stat(wal)
+	settled := statErr == nil && wait.FileAge(info.ModTime()) > longestCommit
 	if stamp == s.checkpointed.Load() {
 		return s.explain(s.Check())
 	}
@@ -102,7 +108,7 @@ func (s *Store) Checkpoint(ctx context.Context) error {
 	defer c.close()
 	var busy, pages, copied int
 	err = (&tx{ctx: ctx, conn: c}).row("PRAGMA wal_checkpoint(PASSIVE)", nil, []any{&busy, &pages, &copied})
-	if err == nil && busy == 0 && copied == pages {
+	if err == nil && settled && busy == 0 && copied == pages {
 		s.checkpointed.Store(stamp)
 	}
 	return s.explainWrite(err)
