@@ -58,6 +58,10 @@ func (r *Replica) Lead(ctx context.Context, hasStandby bool) error {
 	}
 	rows, err := r.server.Query(ctx, findSync, "SHOW MASTER STATUS", findMarks) // Each query would start a client.
 	if err != nil {
+		withoutMarks, syncErr := r.server.Query(ctx, findSync, "SHOW MASTER STATUS") // Only the table of events may be damaged.
+		if syncErr == nil {
+			r.noteSync(withoutMarks)
+		}
 		return err // if root cannot log in, nothing could make the server writable after a boot
 	}
 	firstMark := slices.IndexFunc(rows, func(row string) bool { return strings.HasPrefix(row, "UPDATE ") })
