@@ -15,6 +15,7 @@ import (
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/process"
+	"iwx/lib/sys/sockets"
 )
 
 // FreeWorkers frees the workers of Apache that wait for a named pipe of a site, and returns the paths of the
@@ -63,6 +64,21 @@ func (s *Server) Workers() []string {
 	}
 	workers, _ := workersOf(main) // It may just have ended.
 	return workers
+}
+
+// MayHaveConnections is false if all TCP sockets of a worker process are listeners.
+func MayHaveConnections(pid string) bool {
+	number, _ := strconv.Atoi(pid)
+	listening, err := sockets.ListeningTCP()
+	if err != nil {
+		return true
+	}
+	for inode := range tcpSockets(number) {
+		if _, listens := listening[inode]; !listens {
+			return true
+		}
+	}
+	return false
 }
 
 // workersOf returns the PIDs of the children of Apache's main process. While one exits, it may miss another. It

@@ -60,7 +60,7 @@ type PipeWatcher struct {
 
 	calls wait.Calls // A check hangs with the share, and a failover must not wait for it to stop the daemon.
 
-	fewestFiles map[string]int // by PID: the fewest files that a worker process was seen to have open
+	filesAtRest map[string]int // by PID: how many files a worker process has open while it has no connection
 	searchedAll time.Time
 }
 
@@ -68,19 +68,19 @@ type PipeWatcher struct {
 // processes that are at rest: a stuck thread keeps its visitor's connection open.
 func (w *PipeWatcher) Check(ctx context.Context) error {
 	free := func() (err error) {
-		before, searchAll := w.fewestFiles, wait.Since(w.searchedAll, w.Now()) >= daemon.SafetyNet
+		before, searchAll := w.filesAtRest, wait.Since(w.searchedAll, w.Now()) >= daemon.SafetyNet
 		if searchAll {
 			w.searchedAll = w.Now()
 		}
-		w.fewestFiles = map[string]int{}
+		w.filesAtRest = map[string]int{}
 		suspect := func(pid string) bool {
 			open := countOpenFiles(pid)
-			fewest, known := before[pid]
-			if !known || open < fewest {
-				fewest = open
+			atRest := before[pid]
+			if searchAll && open != atRest && !vhost.MayHaveConnections(pid) && countOpenFiles(pid) == open {
+				atRest = open
 			}
-			w.fewestFiles[pid] = fewest
-			return searchAll || !known || open > fewest
+			w.filesAtRest[pid] = atRest
+			return searchAll || atRest == 0 || open != atRest
 		}
 		for _, web := range vhost.Find(w.Root) {
 			paths, failed := web.FreeWorkers(suspect)
