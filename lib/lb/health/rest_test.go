@@ -328,3 +328,19 @@ func TestCheckerOverload(t *testing.T) {
 		})
 	}
 }
+
+// The servers of a small cluster are probed at the same moments.
+func TestCheckerWakesTogether(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.Set(targets("web1/http", "web2/http", "web3/http"), nil)
+		begin := settle(time.Minute)
+		settle(10*time.Second - 1)
+		moments := map[time.Duration]bool{}
+		for _, q := range w.since(begin, "") {
+			moments[q.at.Sub(begin)] = true
+		}
+		if len(moments) != 20 {
+			t.Errorf("probes began at %d moments in 10 s, want 20", len(moments))
+		}
+	})
+}
