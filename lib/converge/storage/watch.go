@@ -88,7 +88,11 @@ func (w *Watcher) Checked() (health []converge.MountHealth, epoch uint64) {
 // Run checks the mounts until ctx is done.
 func (w *Watcher) Run(ctx context.Context) error {
 	for {
-		if _, ended := wait.For(ctx, w.look, w.Once(ctx)); ended != nil {
+		pause := w.Once(ctx)
+		if pause == checkEvery {
+			pause = wait.Beat(pause)
+		}
+		if _, ended := wait.For(ctx, w.look, pause); ended != nil {
 			return nil
 		}
 	}
@@ -126,7 +130,7 @@ func (w *Watcher) Once(ctx context.Context) time.Duration {
 		return w.tries.Failed(took)
 	}
 	w.tries.Reset()
-	return wait.PollInterval(wait.Beat(checkEvery), took)
+	return wait.PollInterval(checkEvery, took)
 }
 
 // set stores the results, logs what has changed, and reports whether anything has.
