@@ -38,7 +38,7 @@ func TestDeletedLogin(t *testing.T) {
 	}
 }
 
-// TestCopiedPorts: a local client is not identified by a different connection that has the same ports.
+// TestCopiedPorts: a local client is identified by its own connection, whatever others have the same ports.
 func TestCopiedPorts(t *testing.T) {
 	server, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -46,20 +46,37 @@ func TestCopiedPorts(t *testing.T) {
 	}
 	defer server.Close()
 	from := testenv.FreePort(t, "127.0.0.2").Port()
-	identified := "action=DUNNO" // on a port other than SMTP's, only sites are named
-	if os.Geteuid() >= 1000 {
-		identified = "action=PREPEND "
-	}
-	for _, step := range [][2]string{{"127.0.0.2", identified}, {"127.0.0.3", "action=DEFER "}} {
-		dialer := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(step[0]), from))}
+	for _, client := range []string{"127.0.0.2", "127.0.0.3"} {
+		dialer := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(client), from))}
 		conn, err := dialer.Dial("tcp", server.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		got := askUserScript(t, fmt.Sprintf("client_address=%s\nclient_port=%d\nserver_port=%d", step[0], from, server.Addr().(*net.TCPAddr).Port))
-		if !strings.HasPrefix(got, step[1]) {
-			t.Errorf("from %s: %q, want %q", step[0], got, step[1])
+	}
+	identified := "action=DUNNO" // on a port other than SMTP's, only sites are named
+	if os.Geteuid() >= 1000 {
+		identified = "action=PREPEND "
+	}
+	for _, c := range []struct{ client, server, want string }{
+		{"127.0.0.2", "127.0.0.1", identified},
+		{"127.0.0.3", "127.0.0.1", identified},
+		{"127.0.0.4", "127.0.0.1", "action=DEFER "},
+		{"127.0.0.2", "127.0.0.4", "action=DEFER "},
+		{"::1", "::1", "action=DEFER "}, // Only the ports are compared, and they are ambiguous.
+	} {
+		const request = "client_address=%s\nclient_port=%d\nserver_address=%s\nserver_port=%d"
+		got := askUserScript(t, fmt.Sprintf(request, c.client, from, c.server, server.Addr().(*net.TCPAddr).Port))
+		if !strings.HasPrefix(got, c.want) {
+			t.Errorf("from %s to %s: %q, want %q", c.client, c.server, got, c.want)
 		}
+	}
+}
+
+// TestUnknownClientOfSecondPass: a forward is not bounced because its connection cannot be found.
+func TestUnknownClientOfSecondPass(t *testing.T) {
+	got := askUserScript(t, "client_address=127.0.0.1\nclient_port=2\nserver_address=127.0.0.1\nserver_port=1")
+	if !strings.HasPrefix(got, "action=DEFER ") {
+		t.Errorf("got %q", got)
 	}
 }
