@@ -67,7 +67,8 @@ func Main(args []string) {
 			keys: map[string]string{}, faults: map[string]bool{},
 		}
 		if t.run(); len(t.faults) > 0 {
-			log.Printf("%d faults with these settings:\n%s", len(t.faults), t.settings())
+			faults := strings.Join(slices.Sorted(maps.Keys(t.faults)), "\n") // An excerpt of the output has only its end.
+			log.Printf("the settings:\n%s%d faults:\n%s", t.settings(), len(t.faults), faults)
 			failed = true
 		} else {
 			fmt.Printf("seed %s passed: %d messages, %d arrivals\n", seed, len(t.messages), len(t.arrivals))
