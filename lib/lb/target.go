@@ -30,10 +30,14 @@ func Targets(setup Setup, servers []Server) []health.Target {
 			for _, d := range s.destinations(p, setup.Forwarding(p)) {
 				check := p.Check
 				check.Proxy = check.Proxy || d.proxy
-				list = append(list, health.Target{
+				target := health.Target{
 					ID: TargetID(p.Key(), s.ID, d.addr), Host: s.ID, Name: s.Name + " " + p.Name(), Addr: d.addr, Check: check,
 					Service: p.Key().String() + " " + s.ID,
-				})
+				}
+				if program := check.Program(); program != "" {
+					target.Program = p.VIP.String() + " " + s.ID + " " + program
+				}
+				list = append(list, target)
 			}
 		}
 	}

@@ -35,6 +35,8 @@ import (
 // use. The others get a tenth of the full probes, and at least one a minute, up or down. As
 // soon as the one in use is in doubt or down, they are probed at once and at the full rate.
 //
+// Targets with the same Program share their full probes: see turns.go.
+//
 // Checks must not sustain the overload that makes them fail. After a slow probe a target
 // rests for twice as long as the probe took (wait.Rest). A target that is down and
 // silent rests longer each time, up to 10 s for each such target of its host, and at
@@ -68,6 +70,7 @@ func (c *Checker) Set(targets []Target, known map[string]Verdict) {
 	c.begin()
 	kept := make(map[string]*watchedTarget, len(targets))
 	services := map[string][]*watchedTarget{}
+	programs := map[string][]*watchedTarget{}
 	for _, t := range targets {
 		t.Check = t.Check.WithDefaults()
 		w := c.watches[t.ID]
@@ -95,10 +98,14 @@ func (c *Checker) Set(targets []Target, known map[string]Verdict) {
 		if t.Service != "" {
 			services[t.Service] = append(services[t.Service], w)
 		}
+		if t.Program != "" {
+			programs[t.Program] = append(programs[t.Program], w)
+		}
 	}
-	// Link the targets that are alternative addresses of one service.
+	// Link the targets that are alternative addresses of one service, or ports of one program.
 	for _, w := range kept {
 		w.alternatives = services[w.target.Service]
+		w.ports = programs[w.target.Program]
 		w.wake.Set()
 	}
 	c.watches = kept
@@ -400,6 +407,10 @@ func (c *Checker) probeOthers(w *watchedTarget, o finishedProbe, before Verdict)
 		default:
 			other.probeNow()
 		}
+	}
+
+	if o.isTurn && !o.Outcome.Up() {
+		w.doubtOtherPorts()
 	}
 
 	// The other services of its server: they may be down, or up again, too.

@@ -66,6 +66,9 @@ type Target struct {
 	// Service groups the addresses of one service on one server. The first that works is in
 	// use, and the others are checked less often. "" if there is only one.
 	Service string
+
+	// Program groups the ports of one mail server, which take turns at full probes. "" if it is checked alone.
+	Program string
 }
 
 // Outcome is the outcome of a probe.

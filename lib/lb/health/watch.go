@@ -35,6 +35,7 @@ type watchedTarget struct {
 	phase        float64          // 0..1: the place of its probes in an interval
 	turn         int              // which of its connect probes is a full probe instead
 	alternatives []*watchedTarget // to its service, itself included, in order of preference
+	ports        []*watchedTarget // of its program, itself included; see turns.go
 
 	probes   []*probe // under way, the oldest first
 	number   uint64   // of the probe that began last
@@ -57,6 +58,7 @@ type probe struct {
 	level  Level
 	number uint64 // among the target's probes; 0 for a result from elsewhere
 	began  time.Time
+	isTurn bool // a regular full probe, on which the other ports of the program rely
 	cancel context.CancelFunc
 }
 
@@ -142,7 +144,7 @@ func (w *watchedTarget) nextDue(now time.Time) (time.Time, Level) {
 	// Otherwise send cheap connect probes. Once in each interval, a full probe replaces one of them.
 	probesPerInterval := int((interval + connectInterval - 1) / connectInterval)
 	at, n := w.tick(now, interval/time.Duration(probesPerInterval))
-	if n%probesPerInterval == w.turn%probesPerInterval && !at.Before(w.pausedUntil) {
+	if w.isFullProbe(n, probesPerInterval) && !at.Before(w.pausedUntil) {
 		return at, w.level(at)
 	}
 	return at, Connect
@@ -177,6 +179,11 @@ func (w *watchedTarget) level(at time.Time) Level {
 // A full probe ends the doubt about the target, and delays the next full probe.
 func (w *watchedTarget) beginProbe(level Level, now time.Time, cancel context.CancelFunc) (*probe, Target) {
 	t := w.target
+	isTurn := level != Connect && len(w.probes) == 0 && !w.doubted && w.takesTurns()
+	if len(w.probes) == 1 && w.probes[0].isTurn { // Its answer is late.
+		w.probes[0].isTurn = false
+		w.doubtOtherPorts()
+	}
 	if level != Connect || t.Check.Level == Connect {
 		w.doubted, w.notBefore = false, now.Add(doubtInterval)
 	}
@@ -185,7 +192,7 @@ func (w *watchedTarget) beginProbe(level Level, now time.Time, cancel context.Ca
 	}
 	t.Check.Level = level
 	w.number++
-	p := &probe{level: level, number: w.number, began: now, cancel: cancel}
+	p := &probe{level: level, number: w.number, began: now, isTurn: isTurn, cancel: cancel}
 	w.probes = append(w.probes, p)
 	return p, t
 }
