@@ -22,7 +22,7 @@ type Query struct {
 
 // Queries returns the running statements of all accounts, the oldest first.
 func (s *Server) Queries(ctx context.Context) (list []Query, err error) {
-	rows, err := s.Query(ctx, "SELECT user, time, LEFT(info, 200), id"+
+	rows, err := s.Poll(ctx, "SELECT user, time, LEFT(info, 200), id"+
 		" FROM information_schema.processlist WHERE info IS NOT NULL AND id <> CONNECTION_ID() ORDER BY time DESC")
 	for _, row := range rows {
 		f := Columns(row)

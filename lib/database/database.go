@@ -1,5 +1,6 @@
 // Package database connects to the cluster's MariaDB or MySQL server, and manages the sites' databases and accounts on
 // it. It sends SQL through mariadb(1), and starts a throwaway server, a Sandbox, with mariadb-install-db(1) and mariadbd(8).
+// Only the daemon's polls bypass the client: see Poller.
 // The packages below it also run mariadb-dump(1), mariadb-binlog(1) and mariadb-backup(1).
 //
 // A site can have a database of its own, and its user can have more: see site.Site.EachDatabase. Each has an account

@@ -11,6 +11,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // AtSocket returns the MariaDB of this server. Root reaches it at its socket, and never at the quorum IP, which may
@@ -46,7 +47,7 @@ type Variables map[string]string
 
 // Settings returns the global variables that matter for replication. It fails if the server is not MariaDB.
 func (s *Server) Settings(ctx context.Context) (Variables, error) {
-	rows, err := s.Query(ctx, `SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'port', 'bind_address', 'have_ssl',
+	rows, err := s.Poll(ctx, `SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'port', 'bind_address', 'have_ssl',
 		'read_only', 'log_bin', 'binlog_format', 'log_bin_trust_function_creators', 'slave_ddl_exec_mode', 'gtid_binlog_pos',
 		'rpl_semi_sync_master_enabled', 'gtid_slave_pos', 'gtid_current_pos', 'log_slave_updates', 'event_scheduler', 'datadir', 'socket', 'pid_file',
 		'log_bin_basename', 'relay_log_basename', 'innodb_page_size', 'innodb_data_file_path', 'innodb_data_home_dir',
@@ -103,15 +104,10 @@ func (s *Server) ReplicaStatus(ctx context.Context, variables ...string) (map[st
 	if variables != nil {
 		statements += "; SELECT " + strings.Join(variables, ", ")
 	}
-	ctx, cancel := fault.WithTimeout(ctx, AskLimit, s.String())
-	defer cancel()
-	cmd := s.AsAdmin(ctx, ClientProgram, "--connect-timeout=10", "--batch", "--default-character-set=binary", "--column-names", "--execute="+statements)
-	var out bytes.Buffer
-	cmd.Stdout = &out
-	if err := s.RunClient(ctx, cmd, nil); err != nil {
+	lines, err := s.pollWithHeadings(ctx, statements)
+	if err != nil {
 		return nil, err
 	}
-	lines := strings.Split(strings.TrimSuffix(out.String(), "\n"), "\n")
 	status := map[string]string{}
 	if variables != nil && len(lines) == 2 { // An empty result has no heading.
 		return status, nil
@@ -123,6 +119,27 @@ func (s *Server) ReplicaStatus(ctx context.Context, variables ...string) (map[st
 		}
 	}
 	return status, nil
+}
+
+// pollWithHeadings is Poll, but the rows of each statement follow a line with the names of their columns.
+func (s *Server) pollWithHeadings(ctx context.Context, statements string) ([]string, error) {
+	if results, answered := s.poll(ctx, statements); answered {
+		var lines []string
+		for _, result := range results {
+			lines = append(lines, batchRow(result.Names))
+			lines = append(lines, lists.Map(result.Rows, batchRow)...)
+		}
+		return lines, nil
+	}
+	ctx, cancel := fault.WithTimeout(ctx, AskLimit, s.String())
+	defer cancel()
+	cmd := s.AsAdmin(ctx, ClientProgram, "--connect-timeout=10", "--batch", "--default-character-set=binary", "--column-names", "--execute="+statements)
+	var out bytes.Buffer
+	cmd.Stdout = &out
+	if err := s.RunClient(ctx, cmd, nil); err != nil {
+		return nil, err
+	}
+	return strings.Split(strings.TrimSuffix(out.String(), "\n"), "\n"), nil
 }
 
 // Schema is a database of any owner.

@@ -13,6 +13,8 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/converge"
 	"iwx/lib/converge/storage"
+	"iwx/lib/database"
+	"iwx/lib/database/direct"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/ops/appliers"
@@ -35,6 +37,7 @@ func Run(c *cli.Context, once bool) error {
 	if err := local.MakeRun(host.At(c.Root)); err != nil {
 		return err
 	}
+	c.Context = database.WithPoller(c.Context, &database.Poller{Ask: direct.Ask})
 	takeover.ReportAtStart(c, &local.Server{Paths: host.At(c.Root)})
 	s, err := local.Open(c)
 	if err != nil && !once {

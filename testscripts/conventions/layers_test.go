@@ -50,7 +50,7 @@ func layers() [][]string {
 		// the server that a tool runs on
 		{"lib/local", "lib/local/teardown", "lib/local/held", "lib/local/front"},
 		// MariaDB and restic
-		{"lib/database", "lib/database/databasetest", "lib/database/sqldump", "lib/database/recovery", "lib/database/replication", "lib/snapshot"},
+		{"lib/database", "lib/database/databasetest", "lib/database/direct", "lib/database/sqldump", "lib/database/recovery", "lib/database/replication", "lib/snapshot"},
 		// the desired and the observed state
 		{"lib/desired", "lib/desired/zonestate", "lib/nodestatus", "lib/nodestatus/await", "lib/nodestatus/logs"},
 		// what sites, mail and DNS add to a server, and applying its profile
@@ -110,7 +110,8 @@ func drivers() map[string]string {
 		"github.com/klauspost/compress":            "lib/archive",
 		"modernc.org/sqlite":                       "lib/state",
 		"mvdan.cc/sh/v3":                           "lib/queue/lint",
-		"database/sql":                             "lib/sys/testenv lib/state",
+		"github.com/go-sql-driver/mysql":           "lib/database/direct",
+		"database/sql":                             "lib/sys/testenv lib/state lib/database/direct",
 	}
 }
 

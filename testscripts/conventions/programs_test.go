@@ -16,6 +16,7 @@ func linkedBy() map[string]string {
 		"github.com/cloudflare/ipvs":  "iwx-backup iwx-cluster-setup iwx-lb iwx-metrics iwx-queued iwx-site iwx-standby",
 		"github.com/emersion/go-imap": "iwx-mail",
 		"github.com/go-acme/lego":     "iwx-acme",
+		"github.com/go-sql-driver":    "iwx-queued",
 		"github.com/gomodule/redigo":  "iwx-account iwx-backup iwx-database iwx-site",
 		"github.com/miekg/dns":        withState + " iwx-acme", // the state stores zones
 		"github.com/prometheus":       "iwx-metrics",

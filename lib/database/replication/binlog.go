@@ -114,7 +114,7 @@ func listBinlogs(ctx context.Context, s *database.Server, own database.Variables
 	queries := lists.Map(paths, func(p string) string {
 		return "SELECT BINLOG_GTID_POS(" + database.QuoteText(filepath.Base(p)) + ", 4)"
 	})
-	starts, err := s.Query(ctx, queries...)
+	starts, err := s.Poll(ctx, queries...)
 	for i, start := range starts {
 		var head struct{ Magic, Time uint32 }
 		file, _ := os.Open(paths[i])

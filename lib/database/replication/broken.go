@@ -64,7 +64,7 @@ func (r *Replica) WasKilled() bool { return r.read().Killed }
 func (r *Replica) Examine(ctx context.Context) (v failover.Vitals) {
 	limited, cancel := context.WithTimeout(ctx, pingLimit)
 	defer cancel()
-	_, err := r.server.Query(limited, "DO 1")
+	_, err := r.server.Poll(limited, "DO 1")
 	v.Absent = errors.Is(err, database.ErrAbsent)
 	if v.Silent = v.Absent || limited.Err() != nil && !greets(r.read().Own["socket"]); !v.Silent {
 		return v

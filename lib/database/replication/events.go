@@ -16,7 +16,7 @@ const findMarks = `SELECT CONCAT('UPDATE mysql.event SET modified = modified, or
 
 // markEvents updates the marks.
 func markEvents(ctx context.Context, s *database.Server) error {
-	marks, err := s.Query(ctx, findMarks)
+	marks, err := s.Poll(ctx, findMarks)
 	if marks == nil {
 		return err
 	}

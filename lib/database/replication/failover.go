@@ -115,7 +115,7 @@ func (r *Replica) Intact(ctx context.Context, connected bool) error {
 	case connected && status["Slave_IO_Running"] != "Yes":
 		return fault.New(fault.Failed, "the replica on %s cannot connect to the manager's MariaDB", r.server.Name)
 	}
-	rows, err := r.server.Query(ctx, "SELECT @@rpl_semi_sync_slave_enabled")
+	rows, err := r.server.Poll(ctx, "SELECT @@rpl_semi_sync_slave_enabled")
 	if err == nil && (len(rows) != 1 || rows[0] != "1") {
 		err = fault.New(fault.Failed, "the replica on %s has been restarted, and is not semi-synchronous yet", r.server.Name)
 	}

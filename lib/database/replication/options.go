@@ -56,7 +56,7 @@ func (r *Replica) Lead(ctx context.Context, hasStandby bool) error {
 	if !hasStandby && !r.read().Exact { // a physical copy still needs ignore_db_dirs
 		return r.setOptions("")
 	}
-	rows, err := r.server.Query(ctx, findSync, "SHOW MASTER STATUS", findMarks) // Each query would start a client.
+	rows, err := r.server.Poll(ctx, findSync, "SHOW MASTER STATUS", findMarks)
 	if err != nil {
 		withoutMarks, syncErr := r.server.Query(ctx, findSync, "SHOW MASTER STATUS") // Only the table of events may be damaged.
 		if syncErr == nil {

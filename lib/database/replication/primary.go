@@ -208,7 +208,7 @@ func describe(ctx context.Context, here *local.Server) (info primaryInfo, err er
 		return info, err
 	}
 	info.Format, info.Crash, info.Exact = formatOf(info.Settings), lastCrash(info.Settings), db.read().Exact
-	rows, listErr := s.Query(ctx, "SHOW DATABASES")
+	rows, listErr := s.Poll(ctx, "SHOW DATABASES")
 	info.Databases = lists.Map(rows, func(row string) string { return database.Columns(row)[0] })
 	info.Logs, err = listBinlogs(ctx, s, info.Settings)
 	return info, cmp.Or(listErr, err, awaitReplicas(ctx, s, info.Settings))

@@ -247,7 +247,7 @@ func within(limit time.Duration, check func() (bool, error)) func() (bool, error
 
 // hasApplied reports whether the replica has applied all transactions up to a position.
 func (r *Replica) hasApplied(ctx context.Context, position string) (bool, error) {
-	rows, err := r.server.Query(ctx, "SELECT MASTER_GTID_WAIT("+database.QuoteText(position)+", 0)")
+	rows, err := r.server.Poll(ctx, "SELECT MASTER_GTID_WAIT("+database.QuoteText(position)+", 0)")
 	return len(rows) == 1 && rows[0] == "0", err
 }
 
