@@ -7,10 +7,11 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"syscall"
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	kernel "iwx/lib/sys/sockets"
 )
 
 // From the kernel's linux/inet_diag.h, sock_diag.h and net/tcp_states.h.
@@ -26,9 +27,6 @@ const (
 	answerSize       = 72 // struct inet_diag_msg
 	attrV6Only       = 11 // INET_DIAG_SKV6ONLY
 )
-
-// errInterrupted means that the kernel's table changed during a dump (NLM_F_DUMP_INTR).
-var errInterrupted = errors.New("the table changed while it was being read")
 
 // dumpTries is how often an interrupted dump is started.
 const dumpTries = 3
@@ -102,7 +100,7 @@ func families() []byte { return []byte{unix.AF_INET, unix.AF_INET6} }
 func (s *sockets) each(states uint32, families []byte, found func(diagMessage)) error {
 	for _, family := range families {
 		list, err := s.dump(family, states)
-		for n := 1; n < dumpTries && errors.Is(err, errInterrupted); n++ {
+		for n := 1; n < dumpTries && errors.Is(err, kernel.ErrInterrupted); n++ {
 			list, err = s.dump(family, states)
 		}
 		if err != nil {
@@ -137,39 +135,13 @@ func dumpRequest(family byte, states uint32) []byte {
 
 // dump returns the sockets of a family in one of the states.
 func (s *sockets) dump(family byte, states uint32) (list []diagMessage, err error) {
-	if _, err := unix.Write(s.descriptor, dumpRequest(family, states)); err != nil {
-		return nil, err
-	}
-	var interrupted error
-	for {
-		size, err := unix.Read(s.descriptor, s.buffer)
-		if err != nil {
-			return nil, err
+	err = kernel.Dump(s.descriptor, dumpRequest(family, states), s.buffer, func(body []byte) error {
+		if k, ok := parse(body); ok {
+			list = append(list, k)
 		}
-		messages, err := syscall.ParseNetlinkMessage(s.buffer[:size])
-		if err != nil {
-			return nil, err
-		}
-		for _, m := range messages {
-			if m.Header.Flags&unix.NLM_F_DUMP_INTR != 0 {
-				interrupted = errInterrupted
-			}
-			if m.Header.Type == unix.NLMSG_DONE || m.Header.Type == unix.NLMSG_ERROR {
-				return list, cmp.Or(errorIn(m.Data), interrupted)
-			}
-			if k, ok := parse(m.Data); ok {
-				list = append(list, k)
-			}
-		}
-	}
-}
-
-// errorIn returns the error in the last message of a dump, which begins with a negative errno or 0.
-func errorIn(body []byte) error {
-	if len(body) < 4 || binary.NativeEndian.Uint32(body) == 0 {
 		return nil
-	}
-	return unix.Errno(-int32(binary.NativeEndian.Uint32(body)))
+	})
+	return list, err
 }
 
 // parse reads a struct inet_diag_msg. Ports and addresses are in network order.

@@ -1,7 +1,9 @@
 package sockets
 
 import (
+	"cmp"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"net/netip"
 	"syscall"
@@ -70,10 +72,27 @@ func dump(request diagRequest, found map[uint32]TCP) error {
 	}
 	defer unix.Close(fd)
 	request.Header = unix.NlMsghdr{Len: uint32(binary.Size(request)), Type: unix.SOCK_DIAG_BY_FAMILY, Flags: unix.NLM_F_REQUEST | unix.NLM_F_DUMP}
-	if err := binary.Write(descriptor(fd), binary.NativeEndian, request); err != nil {
+	message, err := binary.Append(nil, binary.NativeEndian, request)
+	if err != nil {
 		return err
 	}
-	buffer := make([]byte, 32<<10)
+	err = Dump(fd, message, make([]byte, 32<<10), func(answer []byte) error { return addSocket(answer, found) })
+	if errors.Is(err, ErrInterrupted) { // Sockets come and go in any case.
+		return nil
+	}
+	return err
+}
+
+// ErrInterrupted means that the kernel's table changed during a dump (NLM_F_DUMP_INTR).
+var ErrInterrupted = errors.New("the table changed while it was being read")
+
+// Dump sends a request to a blocking netlink socket, and calls each with the body of every message of the answer. The
+// buffer has to hold one datagram.
+func Dump(fd int, request, buffer []byte, each func(body []byte) error) error {
+	if _, err := unix.Write(fd, request); err != nil {
+		return err
+	}
+	var interrupted error
 	for {
 		n, err := unix.Read(fd, buffer)
 		if err != nil {
@@ -84,20 +103,18 @@ func dump(request diagRequest, found map[uint32]TCP) error {
 			return err
 		}
 		for _, m := range messages {
-			if m.Header.Type == unix.NLMSG_DONE || m.Header.Type == unix.NLMSG_ERROR {
-				return statusOf(m.Data)
+			if m.Header.Flags&unix.NLM_F_DUMP_INTR != 0 {
+				interrupted = ErrInterrupted
 			}
-			if err := addSocket(m.Data, found); err != nil {
+			if m.Header.Type == unix.NLMSG_DONE || m.Header.Type == unix.NLMSG_ERROR {
+				return cmp.Or(statusOf(m.Data), interrupted)
+			}
+			if err := each(m.Data); err != nil {
 				return err
 			}
 		}
 	}
 }
-
-// descriptor is a file descriptor as an io.Writer.
-type descriptor int
-
-func (d descriptor) Write(data []byte) (int, error) { return unix.Write(int(d), data) }
 
 // statusOf returns the error in the message that ends an answer.
 func statusOf(message []byte) error {
