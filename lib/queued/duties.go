@@ -41,6 +41,11 @@ func (d *daemonBase) when(name string, needed daemon.Need, run func(context.Cont
 	return duty(name, func(ctx context.Context) error { return d.gate.Run(ctx, needed, run) })
 }
 
+// while is a duty that starts when it is needed, and is stopped when it no longer is.
+func (d *daemonBase) while(name string, needed daemon.Need, run func(context.Context) error) daemon.Member {
+	return duty(name, func(ctx context.Context) error { return d.gate.While(ctx, needed, run) })
+}
+
 // periodic calls do after each pause while it is needed; see daemon.Gate.Repeat. An error or a panic is only logged, under
 // the message failure.
 func (d *daemonBase) periodic(name string, needed daemon.Need, pause daemon.Pause, do func(context.Context) error, failure string) daemon.Member {
@@ -94,15 +99,15 @@ func (m *managerDaemon) duties() []daemon.Member {
 		duty("api", m.front.Serve),
 		duty("iwx-api", m.front.Run),
 		duty("channels", m.serveChannels),
-		m.when("purge relay", m.hasSites, callNodes),
+		m.while("purge relay", m.hasSites, callNodes),
 		m.periodic("bans", m.hasBans, daemon.Every(2*time.Second), bans.Lift, "cannot lift expired bans"),
 		duty("members", m.front.Follow),
 		duty("watch", m.watch),
 		duty("database accounts", (&database.Admitter{Server: s, Log: log, Rules: m.rules}).Run),
-		m.when("query limit", m.hasDatabases, (&database.QueryLimiter{Server: s, Log: log}).Run),
+		m.while("query limit", m.hasDatabases, (&database.QueryLimiter{Server: s, Log: log}).Run),
 		duty("pools", m.pools.Run),
 		duty("jobs", m.jobs.Run),
-		m.when("mail guard", m.hasMail, guardMail),
+		m.while("mail guard", m.hasMail, guardMail),
 		duty("mail routes", m.routes.Run),
 		m.periodic("spam training", always, daemon.Every(2*time.Minute), m.role.SaveTraining, "cannot save the spam filter's training"),
 		duty("lease", func(ctx context.Context) error { return m.jobs.RenewLease(ctx, m.rules) }),
@@ -155,7 +160,7 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		duty("jobs", n.jobs.Run),
 		duty("channel", n.serveChannel),
 		duty("logs", n.logs.Run), // for a manager of version 0.1
-		n.when("mail guard", n.hasMail, (&mailnode.Guard{Server: s, Log: log, Creds: n.certificate.Creds}).Run),
+		n.while("mail guard", n.hasMail, (&mailnode.Guard{Server: s, Log: log, Creds: n.certificate.Creds}).Run),
 		duty("mail limits", n.mailLoad.Run),
 		duty("traffic", func(ctx context.Context) error {
 			if n.replayer.WaitLoaded(ctx) != nil { // The counter needs the epoch.
@@ -193,7 +198,7 @@ func (d *daemonBase) commonDuties() []daemon.Member {
 		d.periodic("old processes", d.reloader.KnowsWebServer, daemon.Every(time.Second).OnError(10*time.Second), d.reloader.EndOld, "cannot end old web server processes"),
 		d.periodic("units", d.hasSites, eachSecond, units.Check, "cannot run the PHP of sites"),
 		duty("shutdown guard", d.guard.Run),
-		d.when("purges", d.hasSites, d.purges.Listen),
+		d.while("purges", d.hasSites, d.purges.Listen),
 		d.periodic("pipes", d.hasSites, daemon.Every(time.Second), pipes.Check, "cannot unblock web server workers"),
 		d.periodic("packages", always, daemon.Every(5*time.Second), (&maintenance.Watcher{Paths: s.Paths}).Check, "cannot check for replaced code"),
 	}

@@ -2,10 +2,12 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
 
+	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
 
@@ -61,6 +63,25 @@ func (g *Gate) Run(ctx context.Context, needed Need, run func(context.Context) e
 		_ = wait.Sleep(ctx, wait.Beat(time.Second))
 	}
 	return nil
+}
+
+// While is Run for a loop that never returns by itself: its context ends when it is no longer needed.
+func (g *Gate) While(ctx context.Context, needed Need, run func(context.Context) error) error {
+	return g.Run(ctx, needed, func(ctx context.Context) error {
+		ctx, stop := context.WithCancel(ctx)
+		defer stop()
+		watched := panics.Start(func() error {
+			defer stop()
+			_ = g.await(ctx, func() bool { return !needed() }) // It also returns when run has.
+			return nil
+		})
+		err := run(ctx)
+		if ctx.Err() != nil {
+			err = nil // Being stopped is no failure.
+		}
+		stop()
+		return errors.Join(err, <-watched)
+	})
 }
 
 // Repeat is like the function Repeat, but sleeps while do is not needed. So that do can clean up, it also runs at the

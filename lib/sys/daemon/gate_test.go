@@ -84,3 +84,24 @@ func TestLoopStartsAgainWhenNeeded(t *testing.T) {
 		d.expect(t, SafetyNet, 1, "without the event")
 	})
 }
+
+func TestLoopIsStoppedWhenNotNeeded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var gate Gate
+		var needed, running atomic.Bool
+		go gate.While(t.Context(), needed.Load, func(ctx context.Context) error {
+			running.Store(true)
+			defer running.Store(false)
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		for _, want := range []bool{true, false, true, false} {
+			needed.Store(want)
+			<-time.After(SafetyNet + time.Second) // The event is lost.
+			synctest.Wait()
+			if running.Load() != want {
+				t.Errorf("running: %t, want %t", !want, want)
+			}
+		}
+	})
+}

@@ -82,11 +82,12 @@ func (j *CronJobs) Run(ctx context.Context) error {
 			hadLease, seen = hasLease, current
 			return j.cron.Put(specs)
 		})
-		if pause = wait.Beat(jobsEvery); err != nil {
+		if err != nil {
 			seen, pause = -1, tries.Failed(0)
-		} else {
-			tries.Reset()
+			continue
 		}
+		tries.Reset()
+		pause = wait.Beat(jobsEvery)
 	}
 	return nil
 }
