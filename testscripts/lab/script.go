@@ -203,6 +203,7 @@ func (s *session) setup(env *testscript.Env) error {
 	env.Setenv("ENGINE", os.Getenv("ENGINE"))
 	env.Setenv("SLOWER", cmp.Or(os.Getenv("SLOWER"), "1")) // for the load in takeovers/automatic.txtar
 	env.Setenv("MANUAL", filepath.Join(browser, "../../../man"))
+	env.Setenv("METER", filepath.Join(browser, "../../lab/meter")) // a Perl program that says what each unit costs
 	env.Setenv("QUORUM", fmt.Sprint(clusterNet, quorum))
 	env.Setenv("SHARE", s.lab.share()) // which the servers see as /lab
 	env.Setenv("CLIENT", clusterNet+clientHost)
