@@ -7,11 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/go-sql-driver/mysql"
 
 	"iwx/lib/database"
 )
+
+const accessDenied = "1045" // MariaDB's error number
 
 // Ask logs in as root at a socket, runs statements, and returns those results that have rows. It is for
 // database.Poller. Each call has its own connection, so it also shows that the server accepts new ones.
@@ -32,12 +35,21 @@ func Ask(ctx context.Context, socket, statements string) ([]database.Result, err
 		return nil, err
 	}
 	defer conn.Close()
-	rows, err := conn.(driver.QueryerContext).QueryContext(ctx, statements, nil)
+	rows, err := conn.(driver.QueryerContext).QueryContext(ctx, "SELECT CURRENT_USER() LIMIT 1; "+statements, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer rows.Close()
-	return readAll(rows.(driver.RowsNextResultSet))
+	results, err := readAll(rows.(driver.RowsNextResultSet))
+	if err != nil {
+		return nil, err
+	}
+	// If root was renamed, MariaDB may admit it as the anonymous user, who sees no other account's queries or databases.
+	account := results[0].Rows[0][0]
+	if !strings.HasPrefix(account, "root@") {
+		return nil, &database.SQLError{Number: accessDenied, Text: "root is logged in as " + account}
+	}
+	return results[1:], nil
 }
 
 func readAll(rows driver.RowsNextResultSet) ([]database.Result, error) {

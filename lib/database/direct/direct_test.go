@@ -97,6 +97,14 @@ func TestClientTakesOver(t *testing.T) {
 			t.Errorf("%d failures and %d answers, want one failure and then a pause", d.failures, d.answers)
 		}
 	})
+	t.Run("if root is taken for the anonymous user", func(t *testing.T) {
+		d := start(t)
+		d.Admin("CREATE USER ''@localhost; DROP USER root@localhost")
+		_, err := direct.Ask(t.Context(), d.Socket, "SELECT user FROM information_schema.processlist")
+		if database.ErrorNumber(err) != "1045" {
+			t.Errorf("got %v, want a denied login", err)
+		}
+	})
 	t.Run("from a stopped server", func(t *testing.T) {
 		d := start(t)
 		d.Sandbox.Close()
