@@ -67,7 +67,7 @@ type Target struct {
 	// use, and the others are checked less often. "" if there is only one.
 	Service string
 
-	// Program groups the ports of one mail server, which take turns at full probes. "" if it is checked alone.
+	// Program groups the ports of one mail server, which take turns at being probed. "" if it is checked alone.
 	Program string
 }
 

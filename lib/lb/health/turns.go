@@ -1,10 +1,13 @@
 package health
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // Each conversation with a mail server leaves one or two lines in its log. So the ports of one program take turns while
-// they work: the program gets one full probe in each interval, and if that is late or fails, its other ports get theirs at
-// once. A port that closes, or stops accepting connections, is noticed without a conversation.
+// they work: together they get the probes of one target. If a probe fails, or a full one is late, the other ports get a full
+// probe at once. The server's pulse reports a port that closes, or stops accepting connections.
 
 // Program returns a name for the mail server behind a check, for Target.Program. It is "" for other services, and for a
 // check whose interval the administrator has changed.
@@ -22,20 +25,38 @@ func (c Check) Program() string {
 	return ""
 }
 
-// takesTurns reports whether the target may leave some of its full probes to the other ports of its program.
+// takesTurns reports whether the target may leave some of its probes to the other ports of its program.
 func (w *watchedTarget) takesTurns() bool {
 	return w.verdict.Works() && w.verdict.Fails == 0 && !w.isSpare()
 }
 
-// isFullProbe reports whether the probe with this number is a full one, if there are perInterval probes in each interval.
-func (w *watchedTarget) isFullProbe(number, perInterval int) bool {
+// nextTurn returns the time of the target's next regular probe, and whether that is a full one. Ports that take
+// turns share the schedule of the first of them.
+func (w *watchedTarget) nextTurn(now time.Time, interval time.Duration) (at time.Time, isFull bool) {
 	ports := slices.DeleteFunc(slices.Clone(w.ports), func(port *watchedTarget) bool { return !port.takesTurns() })
-	place := slices.Index(ports, w)
-	if place < 0 {
-		return number%perInterval == w.turn%perInterval
+	if !slices.Contains(ports, w) {
+		ports = []*watchedTarget{w}
 	}
-	firstTurn := ports[0].turn % perInterval
-	return number%(perInterval*len(ports)) == firstTurn+place*perInterval
+	perInterval := int((interval + connectInterval - 1) / connectInterval)
+	step := interval / time.Duration(perInterval)
+	at, number := ports[0].tick(now, step)
+	for ; ; at, number = at.Add(step), number+1 {
+		isFull = number%perInterval == ports[0].turn%perInterval
+		turn := number
+		if isFull {
+			turn = number / perInterval
+		}
+		if ports[turn%len(ports)] == w {
+			return at, isFull
+		}
+	}
+}
+
+// wakeOtherPorts has them work out their turns again, after this port has left or joined them.
+func (w *watchedTarget) wakeOtherPorts() {
+	for _, port := range w.ports {
+		port.wake.Set()
+	}
 }
 
 // doubtOtherPorts has the ports probed that rely on this one's probe.

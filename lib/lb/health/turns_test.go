@@ -35,10 +35,13 @@ func TestPortsTakeTurns(t *testing.T) {
 				t.Errorf("no conversation for %v", gap)
 			}
 		}
+		if n := len(w.since(began, "")); n != 120 {
+			t.Errorf("%d probes in a minute, want 120", n)
+		}
 		for _, id := range mailboxPorts {
 			probes := w.since(began, id)
-			if len(probes) != 120 || count(probes, Connect) != 117 {
-				t.Errorf("%s: %d probes, %d of them at level connect", id, len(probes), count(probes, Connect))
+			if connects := count(probes, Connect); connects < 20 || len(probes)-connects != 3 {
+				t.Errorf("%s: %d probes, %d of them at level connect", id, len(probes), connects)
 			}
 		}
 	})
@@ -62,6 +65,22 @@ func TestFailedProgramLosesAllPorts(t *testing.T) {
 						}
 					}
 				})
+			}
+		})
+	}
+}
+
+func TestLostServerIsOutWithinASecond(t *testing.T) {
+	for offset := time.Duration(0); offset < 5*time.Second; offset += 130 * time.Millisecond {
+		inWorld(t, func(t *testing.T, w *world) {
+			w.Set(shared(mailboxPorts...), nil)
+			settle(time.Minute + offset)
+			w.answer(reply{word: TimedOut, takes: 250 * time.Millisecond}, mailboxPorts...)
+			settle(connectInterval + 750*time.Millisecond)
+			for id, verdict := range w.Verdicts() {
+				if verdict.State != Down {
+					t.Errorf("lost after %v: %s is %s", offset, id, verdict.State)
+				}
 			}
 		})
 	}

@@ -142,9 +142,8 @@ func (w *watchedTarget) nextDue(now time.Time) (time.Time, Level) {
 	}
 
 	// Otherwise send cheap connect probes. Once in each interval, a full probe replaces one of them.
-	probesPerInterval := int((interval + connectInterval - 1) / connectInterval)
-	at, n := w.tick(now, interval/time.Duration(probesPerInterval))
-	if w.isFullProbe(n, probesPerInterval) && !at.Before(w.pausedUntil) {
+	at, isFull := w.nextTurn(now, interval)
+	if isFull && !at.Before(w.pausedUntil) {
 		return at, w.level(at)
 	}
 	return at, Connect
