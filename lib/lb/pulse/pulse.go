@@ -11,13 +11,9 @@
 package pulse
 
 import (
-	"fmt"
 	"maps"
-	"net"
 	"net/netip"
-	"os"
 	"slices"
-	"strings"
 
 	"iwx/lib/lb/health"
 )
@@ -41,8 +37,9 @@ func Equal(a, b *health.Pulse) bool {
 // Reader reads pulses, in the network namespace of the thread that calls Read first. The zero
 // Reader is ready for use, by one goroutine. Close it after use.
 type Reader struct {
-	sockets *sockets
-	queues  acceptQueues
+	sockets    *sockets
+	queues     acceptQueues
+	interfaces interfaces
 }
 
 // Close closes the connection to the kernel. The Reader can be used again.
@@ -52,6 +49,7 @@ func (r *Reader) Close() {
 		r.sockets = nil
 	}
 	r.queues = nil
+	r.interfaces.close()
 }
 
 // Read returns the present pulse, sorted for Equal. Stalled depends on the calls before. It
@@ -65,7 +63,7 @@ func (r *Reader) Read(w Watch) (p health.Pulse, err error) {
 	}
 	p.Stalled = r.queues.stalled()
 	if len(w.VIPs) > 0 {
-		p.OnLo, p.AnswersARP, err = addresses(w.VIPs)
+		p.OnLo, p.AnswersARP, err = r.interfaces.addresses(w.VIPs)
 	}
 	return p, err
 }
@@ -90,46 +88,4 @@ func (r *Reader) listening(ports []uint16) (list []netip.AddrPort, err error) {
 	}
 	slices.SortFunc(list, netip.AddrPort.Compare)
 	return slices.Compact(list), err // with SO_REUSEPORT, each worker has a socket
-}
-
-// addresses returns the virtual IPs that are on lo (held), and those for which this server would answer ARP or
-// neighbour discovery (noisy): they are on another interface, or on lo without arp_ignore.
-func addresses(vips []netip.Addr) (held, noisy []netip.Addr, err error) {
-	interfaces, err := net.Interfaces()
-	if err != nil {
-		return nil, nil, fmt.Errorf("the interfaces: %w", err)
-	}
-	answersARP := false // ARP requests for an address of another interface
-	for _, i := range interfaces {
-		addrs, err := i.Addrs()
-		if err != nil {
-			return nil, nil, fmt.Errorf("the addresses of %s: %w", i.Name, err)
-		}
-		for _, a := range addrs {
-			prefix, err := netip.ParsePrefix(a.String())
-			switch {
-			case err != nil || !slices.Contains(vips, prefix.Addr()):
-			case i.Name == "lo":
-				held = append(held, prefix.Addr())
-			default:
-				noisy = append(noisy, prefix.Addr())
-			}
-		}
-		if i.Name != "lo" && i.Flags&net.FlagUp != 0 && i.Flags&net.FlagBroadcast != 0 {
-			// The larger value of arp_ignore counts, for all interfaces or for this one.
-			answersARP = answersARP || !ignoresARP("all") && !ignoresARP(i.Name)
-		}
-	}
-	if answersARP {
-		// Not for IPv6: ND answers only for the interface's own addresses (RFC 4861 §7.2.3).
-		noisy = append(noisy, slices.DeleteFunc(slices.Clone(held), netip.Addr.Is6)...)
-	}
-	slices.SortFunc(held, netip.Addr.Compare)
-	slices.SortFunc(noisy, netip.Addr.Compare)
-	return slices.Compact(held), slices.Compact(noisy), nil
-}
-
-func ignoresARP(link string) bool {
-	text, err := os.ReadFile("/proc/sys/net/ipv4/conf/" + link + "/arp_ignore")
-	return err == nil && strings.TrimSpace(string(text)) != "0"
 }

@@ -137,9 +137,10 @@ func TestVirtualAddresses(t *testing.T) {
 	ip("link", "set", "eth0", "up")
 	ip("link", "set", "lo", "up")
 	set := func(name, value string) { must(t, os.WriteFile("/proc/sys/net/ipv4/conf/"+name, []byte(value), 0)) }
+	var reader Reader // It has to notice each change at once.
+	defer reader.Close()
 	look := func(held, noisy []netip.Addr) {
 		t.Helper()
-		var reader Reader
 		p, err := reader.Read(Watch{VIPs: vips})
 		must(t, err)
 		if !slices.Equal(p.OnLo, held) || !slices.Equal(p.AnswersARP, noisy) {
@@ -157,6 +158,14 @@ func TestVirtualAddresses(t *testing.T) {
 	look(addrs("192.0.2.80", "2001:db8::80"), nil)
 	ip("addr", "add", "192.0.2.81/24", "dev", "eth0")
 	look(addrs("192.0.2.80", "2001:db8::80"), addrs("192.0.2.81"))
+	ip("addr", "del", "192.0.2.80/32", "dev", "lo")
+	look(addrs("2001:db8::80"), addrs("192.0.2.81"))
+
+	// A lost event is made up for.
+	ip("addr", "del", "192.0.2.81/24", "dev", "eth0")
+	reader.interfaces.haveChanged()
+	reader.interfaces.age = func() time.Duration { return listAgain }
+	look(addrs("2001:db8::80"), nil)
 }
 
 // TestWatcherReports: a watcher reports the first state, each change, and again each report that has

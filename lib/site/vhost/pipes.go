@@ -96,7 +96,7 @@ func workersOf(main int) (pids []string, err error) {
 // the thread.
 func openedPath(thread string) string {
 	const pathArgument = 2 // of openat(2), after the number of the call
-	text, _ := os.ReadFile(filepath.Join(thread, "syscall"))
+	text, _ := process.ReadFile(filepath.Join(thread, "syscall"))
 	call := strings.Fields(string(text)) // "running", or the number and the arguments
 	if len(call) <= pathArgument || call[0] != strconv.Itoa(unix.SYS_OPENAT) {
 		return ""

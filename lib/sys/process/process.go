@@ -32,7 +32,7 @@ type Process struct {
 
 // Args returns the command line of this process, the program's name first.
 func Args() ([]string, error) {
-	line, err := readFile("/proc/self/cmdline")
+	line, err := ReadFile("/proc/self/cmdline")
 	return strings.Split(strings.TrimSuffix(string(line), "\x00"), "\x00"), err
 }
 
@@ -41,7 +41,7 @@ func Args() ([]string, error) {
 func Get(pid int) (Process, error) { return get("/proc", pid) }
 
 func get(dir string, id int) (Process, error) {
-	stat, err := readFile(dir + "/" + strconv.Itoa(id) + "/stat")
+	stat, err := ReadFile(dir + "/" + strconv.Itoa(id) + "/stat")
 	if err != nil {
 		return Process{}, err
 	}
@@ -50,8 +50,8 @@ func get(dir string, id int) (Process, error) {
 
 // Activity returns a text that changes whenever a process computes, reads, writes or is paged in.
 func Activity(pid int) string {
-	stat, _ := readFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	io, _ := readFile("/proc/" + strconv.Itoa(pid) + "/io") // Some kernels lack it.
+	stat, _ := ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	io, _ := ReadFile("/proc/" + strconv.Itoa(pid) + "/io") // Some kernels lack it.
 	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
 	const state, minorFaults, systemTime = 3, 10, 15 // as proc(5) counts them
 	if len(fields) <= systemTime-state {
@@ -98,8 +98,8 @@ func list(dir string) ([]Process, error) {
 	return table, nil
 }
 
-// readFile returns the content of a small file of /proc.
-func readFile(path string) ([]byte, error) {
+// ReadFile returns the content of a small file of /proc, with a third of the system calls of os.ReadFile.
+func ReadFile(path string) ([]byte, error) {
 	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, errors.New("open " + path + ": " + err.Error())
