@@ -302,7 +302,12 @@ func (l log) read(ctx context.Context, f *os.File, from cursor, domain string, u
 	if _, err := f.Seek(from.Offset, io.SeekStart); err != nil {
 		return from, false, err
 	}
-	r := bufio.NewReaderSize(f, 1<<20) // longer than any line
+	info, err := f.Stat()
+	if err != nil {
+		return from, false, err
+	}
+	left := max(info.Size()-from.Offset, 0)                                    // Usually only a few lines are new.
+	r := bufio.NewReaderSize(io.LimitReader(f, left), int(min(left+1, 1<<20))) // longer than any line
 	for {
 		text, err := r.ReadSlice('\n')
 		if errors.Is(err, io.EOF) || ctx.Err() != nil {
