@@ -8,6 +8,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/wait"
 )
 
@@ -40,6 +41,9 @@ func (l *QueryLimiter) Run(ctx context.Context) error {
 			return err
 		}
 		queries, err := server.Queries(ctx)
+		if fault.CodeOf(err) == fault.Busy { // It is restarting or full, which the status reports. A long pause would lift the limit.
+			return nil
+		}
 		if len(queries) > 0 && queries[0].Running > 0 && (owners == nil || age() > keepSites) {
 			var list []*site.Database
 			list, err = Sites(ctx, here.Store)
