@@ -230,21 +230,6 @@ func TestGaps(t *testing.T) {
 	}
 }
 
-// TestMakeRoom: more events than the kernel's queue holds are no gap if they come in portions.
-func TestMakeRoom(t *testing.T) {
-	t.Parallel()
-	w := newWatched(t, nil)
-	w.run(t)
-	for portion := range 6 {
-		w.shell(t, fmt.Sprintf("(cd ..; seq -f %d.%%g 3000 | xargs touch); touch portion%[1]d", portion))
-		w.journal.MakeRoom()
-	}
-	scan := w.follow(t)
-	if diff := w.differences(t); scan || diff != "" {
-		t.Errorf("scan: %t\n%s", scan, diff)
-	}
-}
-
 // mapped creates a file with the line "old", and keeps it open and in memory.
 func (w *watched) mapped(t *testing.T, name string) []byte {
 	w.shell(t, "echo old >"+name+"; touch -d yesterday "+name)

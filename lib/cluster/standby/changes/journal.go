@@ -83,7 +83,7 @@ func (n *noted) merge(other *noted) {
 	n.gap = n.gap || other.gap
 }
 
-// Journal collects the changes of one share. Its owner calls MakeRoom several times a second.
+// Journal collects the changes of one share. Its owner calls Drain several times a second.
 type Journal struct {
 	root     string
 	identity os.FileInfo
@@ -179,18 +179,6 @@ func (j *Journal) Close() {
 	defer j.draining.Unlock()
 	unix.Close(j.events)
 	j.events = -1
-}
-
-// MakeRoom calls Drain unless the kernel's queue is almost empty. The few events of an idle server can wait for the next
-// batch, and the kernel merges many of them meanwhile.
-func (j *Journal) MakeRoom() {
-	const few = 256 * unix.FAN_EVENT_METADATA_LEN
-	j.draining.Lock()
-	waiting, err := unix.IoctlGetInt(j.events, unix.TIOCINQ) // FIONREAD
-	j.draining.Unlock()
-	if err != nil || waiting > few {
-		j.Drain()
-	}
 }
 
 // Drain empties the kernel's queue, which holds 16,384 events. Whatever goes wrong is a gap.

@@ -42,7 +42,7 @@ func (s *Shares) Watch(ctx context.Context) error {
 				delete(s.open, share)
 				continue
 			}
-			j.MakeRoom()
+			j.Drain()
 			pause = 200 * time.Millisecond
 		}
 		s.mu.Unlock()
