@@ -87,11 +87,14 @@ func (s *Server) poll(ctx context.Context, statements string) (results []Result,
 	if socket == "" {
 		return nil, false
 	}
-	ctx, cancel := context.WithTimeout(ctx, pollLimit)
+	limited, cancel := context.WithTimeout(ctx, pollLimit)
 	defer cancel()
-	results, err := p.Ask(ctx, socket, statements)
+	results, err := p.Ask(limited, socket, statements)
 	if err == nil {
 		return results, true
+	}
+	if ctx.Err() != nil { // That says nothing about MariaDB.
+		return nil, false
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
