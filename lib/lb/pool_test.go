@@ -295,6 +295,27 @@ func TestDesiredFamilies(t *testing.T) {
 	}
 }
 
+// TestPortsOfOneProgram: the mail ports of a server take turns, except while it is drained.
+func TestPortsOfOneProgram(t *testing.T) {
+	v := scene(2)
+	for _, name := range []string{"imap", "pop3s", "smtp"} {
+		service, _ := Lookup(name)
+		v.Setup.Policies = append(v.Setup.Policies, NewPolicy(service, vip).WithDefaults())
+	}
+	v.Setup.Drains = []Drain{{Server: v.Servers[2].ID}}
+	programs := map[string]string{}
+	for _, target := range Targets(v.Setup, v.Servers) {
+		programs[target.Name] = target.Program
+	}
+	shared := programs["web1 imap"]
+	if shared == "" || programs["web1 pop3s"] != shared || programs["web1 smtp"] == shared || programs["manager imap"] == shared {
+		t.Errorf("%q", programs)
+	}
+	if programs["web1 http"] != "" || programs["web2 imap"] != "" {
+		t.Errorf("%q", programs)
+	}
+}
+
 // TestDrainedThatFails: a drained server keeps its connections if its service refuses new ones, as
 // when it shuts down, but not if the server does not answer at all.
 func TestDrainedThatFails(t *testing.T) {

@@ -34,7 +34,8 @@ func Targets(setup Setup, servers []Server) []health.Target {
 					ID: TargetID(p.Key(), s.ID, d.addr), Host: s.ID, Name: s.Name + " " + p.Name(), Addr: d.addr, Check: check,
 					Service: p.Key().String() + " " + s.ID,
 				}
-				if program := check.Program(); program != "" {
+				// A target that changes is probed at once, so the end of a drain has all ports checked.
+				if program := check.Program(); program != "" && !setup.drains(p, s.ID) {
 					target.Program = p.VIP.String() + " " + s.ID + " " + program
 				}
 				list = append(list, target)

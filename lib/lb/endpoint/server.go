@@ -183,13 +183,7 @@ type snapshot struct {
 
 // target returns the service for the checker.
 func target(s *Service) health.Target {
-	t := health.Target{
-		ID: fmt.Sprintf("%s %s %+v", s.Name, s.Addr, s.Check), Host: s.Addr.Addr().String(), Name: s.Name, Addr: s.Addr, Check: s.Check,
-	}
-	if program := s.Check.Program(); program != "" {
-		t.Program = t.Host + " " + program
-	}
-	return t
+	return health.Target{ID: fmt.Sprintf("%s %s %+v", s.Name, s.Addr, s.Check), Host: s.Addr.Addr().String(), Name: s.Name, Addr: s.Addr, Check: s.Check}
 }
 
 // answers returns the answer for every service, by name. A service that is checked in several ways

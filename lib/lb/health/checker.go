@@ -336,6 +336,7 @@ func (c *Checker) step(w *watchedTarget, o finishedProbe) (t Target, before, aft
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	t, before = w.target, w.verdict
+	tookTurns := w.takesTurns()
 	now := c.Now()
 	switch {
 	case !w.endProbe(o.probe) || c.watches[t.ID] != w:
@@ -370,6 +371,9 @@ func (c *Checker) step(w *watchedTarget, o finishedProbe) (t Target, before, aft
 		c.setPause(w, o, now)
 	}
 	c.probeOthers(w, o, before)
+	if w.takesTurns() != tookTurns {
+		w.wakeOtherPorts()
+	}
 	return t, before, after
 }
 
@@ -410,12 +414,8 @@ func (c *Checker) probeOthers(w *watchedTarget, o finishedProbe, before Verdict)
 	}
 
 	// The other ports of the same program.
-	worked, works := before.Works() && before.Fails == 0, after.Works() && after.Fails == 0
-	if worked && !works {
+	if before.Works() && before.Fails == 0 && after.Fails > 0 {
 		w.doubtOtherPorts()
-	}
-	if works && !worked {
-		w.wakeOtherPorts()
 	}
 
 	// The other services of its server: they may be down, or up again, too.

@@ -10,10 +10,10 @@ import (
 // probe at once. The server's pulse reports a port that closes, or stops accepting connections.
 
 // Program returns a name for the mail server behind a check, for Target.Program. It is "" for other services, and for a
-// check whose interval the administrator has changed.
+// check whose interval the administrator has changed, or whose first failure counts.
 func (c Check) Program() string {
 	c = c.WithDefaults()
-	if c.Level == Connect || c.Interval != Defaults(c.Kind).Interval {
+	if c.Level == Connect || c.Fall == 1 || c.Interval != Defaults(c.Kind).Interval {
 		return ""
 	}
 	switch c.Kind {
@@ -25,9 +25,10 @@ func (c Check) Program() string {
 	return ""
 }
 
-// takesTurns reports whether the target may leave some of its probes to the other ports of its program.
+// takesTurns reports whether the target may leave some of its probes to the other ports of its program. It
+// first has to learn how long its answers take, or a stall would not shorten its timeout.
 func (w *watchedTarget) takesTurns() bool {
-	return w.verdict.Works() && w.verdict.Fails == 0 && !w.isSpare()
+	return w.verdict.State == Up && w.verdict.Fails == 0 && w.latency.answers >= enoughAsks && !w.isSpare()
 }
 
 // nextTurn returns the time of the target's next regular probe, and whether that is a full one. Ports that take

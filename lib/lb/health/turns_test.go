@@ -8,6 +8,9 @@ import (
 
 var mailboxPorts = []string{"web1/pop3", "web1/pop3s", "web1/imap", "web1/imaps"}
 
+// learning is longer than the ports need to learn how long their answers take.
+const learning = 3 * time.Minute
+
 // shared returns targets that take turns where their checks allow it.
 func shared(ids ...string) []Target {
 	list := targets(ids...)
@@ -24,7 +27,7 @@ func conversations(list []question) []question {
 func TestPortsTakeTurns(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.Set(shared(mailboxPorts...), nil)
-		began := settle(10*time.Second + time.Millisecond) // between two probes
+		began := settle(learning + time.Millisecond) // between two probes
 		settle(time.Minute)
 		all := conversations(w.since(began, ""))
 		if len(all) != 12 {
@@ -56,7 +59,7 @@ func TestFailedProgramLosesAllPorts(t *testing.T) {
 			for offset := time.Duration(0); offset < 20*time.Second; offset += 700 * time.Millisecond {
 				inWorld(t, func(t *testing.T, w *world) {
 					w.Set(shared(mailboxPorts...), nil)
-					settle(time.Minute + offset)
+					settle(learning + offset)
 					w.answer(fault, mailboxPorts...)
 					settle(5*time.Second + fault.takes + time.Second)
 					for id, verdict := range w.Verdicts() {
@@ -74,7 +77,7 @@ func TestLostServerIsOutWithinASecond(t *testing.T) {
 	for offset := time.Duration(0); offset < 5*time.Second; offset += 130 * time.Millisecond {
 		inWorld(t, func(t *testing.T, w *world) {
 			w.Set(shared(mailboxPorts...), nil)
-			settle(time.Minute + offset)
+			settle(learning + offset)
 			w.answer(reply{word: TimedOut, takes: 250 * time.Millisecond}, mailboxPorts...)
 			settle(connectInterval + 750*time.Millisecond)
 			for id, verdict := range w.Verdicts() {
@@ -89,7 +92,7 @@ func TestLostServerIsOutWithinASecond(t *testing.T) {
 func TestFailedPortLeavesTheTurns(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.Set(shared(mailboxPorts...), nil)
-		settle(time.Minute)
+		settle(learning)
 		w.answer(reply{word: Failed, connect: OK}, "web1/pop3")
 		began := settle(21 * time.Second)
 		for id, verdict := range w.Verdicts() {
@@ -109,7 +112,7 @@ func TestFailedPortLeavesTheTurns(t *testing.T) {
 func TestSlowPortsDoNotKeepEachOtherBusy(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.Set(shared(mailboxPorts...), nil)
-		settle(time.Minute)
+		settle(learning)
 		w.answer(reply{takes: 1500 * time.Millisecond, connect: OK}, mailboxPorts...)
 		began := settle(time.Minute + time.Millisecond) // between two probes
 		settle(time.Minute)
@@ -126,10 +129,24 @@ func TestWhichChecksTakeTurns(t *testing.T) {
 		{Kind: POP3}:                            "mailboxes",
 		{Kind: SMTP, Interval: 4 * time.Second}: "",
 		{Kind: SMTP, Level: Connect}:            "",
+		{Kind: SMTP, Fall: 1}:                   "",
 		{Kind: HTTP}:                            "",
 	} {
 		if got := check.Program(); got != want {
 			t.Errorf("%+v: program %q, want %q", check, got, want)
 		}
 	}
+}
+
+func TestPortsLearnBeforeTheyTakeTurns(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		began := time.Now()
+		w.Set(shared(mailboxPorts...), nil)
+		settle(enoughAsks * 5 * time.Second)
+		for _, id := range mailboxPorts {
+			if n := len(conversations(w.since(began, id))); n < enoughAsks {
+				t.Errorf("%s: %d conversations, want %d", id, n, enoughAsks)
+			}
+		}
+	})
 }
