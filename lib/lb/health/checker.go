@@ -35,7 +35,7 @@ import (
 // use. The others get a tenth of the full probes, and at least one a minute, up or down. As
 // soon as the one in use is in doubt or down, they are probed at once and at the full rate.
 //
-// Targets with the same Program share their probes: see turns.go.
+// Targets with the same Program share their full probes: see turns.go.
 //
 // Checks must not sustain the overload that makes them fail. After a slow probe a target
 // rests for twice as long as the probe took (wait.Rest). A target that is down and

@@ -6,8 +6,9 @@ import (
 )
 
 // Each conversation with a mail server leaves one or two lines in its log. So the ports of one program take turns while
-// they work: together they get the probes of one target. If a probe fails, or a full one is late, the other ports get a full
-// probe at once. The server's pulse reports a port that closes, or stops accepting connections.
+// they work: together they get the full probes of one target. If a probe fails, or a full one is late, the other ports get
+// a full probe at once. Each port keeps its connect probes, which leave no line, and the server's pulse reports a port that
+// stops accepting connections.
 
 // Program returns a name for the mail server behind a check, for Target.Program. It is "" for other services, and for a
 // check whose interval the administrator has changed, or whose first failure counts.
@@ -25,7 +26,7 @@ func (c Check) Program() string {
 	return ""
 }
 
-// takesTurns reports whether the target may leave some of its probes to the other ports of its program. It
+// takesTurns reports whether the target may leave some of its full probes to the other ports of its program. It
 // first has to learn how long its answers take, or a stall would not shorten its timeout.
 func (w *watchedTarget) takesTurns() bool {
 	return w.verdict.State == Up && w.verdict.Fails == 0 && w.latency.answers >= enoughAsks && !w.isSpare()
@@ -41,16 +42,11 @@ func (w *watchedTarget) nextTurn(now time.Time, interval time.Duration) (at time
 	perInterval := int((interval + connectInterval - 1) / connectInterval)
 	step := interval / time.Duration(perInterval)
 	at, number := ports[0].tick(now, step)
-	for ; ; at, number = at.Add(step), number+1 {
-		isFull = number%perInterval == ports[0].turn%perInterval
-		turn := number
-		if isFull {
-			turn = number / perInterval
-		}
-		if ports[turn%len(ports)] == w {
-			return at, isFull
-		}
+	if number%perInterval != ports[0].turn%perInterval {
+		return at, false
 	}
+	turn := number / perInterval
+	return at, ports[turn%len(ports)] == w
 }
 
 // wakeOtherPorts has them work out their turns again, after this port has left or joined them.

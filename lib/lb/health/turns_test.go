@@ -38,12 +38,9 @@ func TestPortsTakeTurns(t *testing.T) {
 				t.Errorf("no conversation for %v", gap)
 			}
 		}
-		if n := len(w.since(began, "")); n != 120 {
-			t.Errorf("%d probes in a minute, want 120", n)
-		}
 		for _, id := range mailboxPorts {
 			probes := w.since(began, id)
-			if connects := count(probes, Connect); connects < 20 || len(probes)-connects != 3 {
+			if connects := count(probes, Connect); connects != 117 || len(probes)-connects != 3 {
 				t.Errorf("%s: %d probes, %d of them at level connect", id, len(probes), connects)
 			}
 		}
@@ -83,6 +80,22 @@ func TestLostServerIsOutWithinASecond(t *testing.T) {
 			for id, verdict := range w.Verdicts() {
 				if verdict.State != Down {
 					t.Errorf("lost after %v: %s is %s", offset, id, verdict.State)
+				}
+			}
+		})
+	}
+}
+
+func TestBlockedPortIsOutWithinASecond(t *testing.T) {
+	for offset := time.Duration(0); offset < 5*time.Second; offset += 130 * time.Millisecond {
+		inWorld(t, func(t *testing.T, w *world) {
+			w.Set(shared(mailboxPorts...), nil)
+			settle(learning + offset)
+			w.answer(reply{word: TimedOut, takes: 250 * time.Millisecond}, "web1/imap")
+			settle(connectInterval + 750*time.Millisecond)
+			for id, verdict := range w.Verdicts() {
+				if verdict.Works() == (id == "web1/imap") {
+					t.Errorf("blocked after %v: %s is %s", offset, id, verdict.State)
 				}
 			}
 		})
