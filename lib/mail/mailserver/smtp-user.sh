@@ -19,7 +19,8 @@ check_login() {
 }
 
 # Prints the UID of the local client. Both ends of its connection have to be on this server. IPv6 addresses are not
-# compared, so there it must be the only connection with these ports, because a site can copy them.
+# compared, so there it must be the only connection with these ports, because a site can copy them. A socket
+# that its owner has closed has no inode, and is listed as root's.
 find_user() {
   awk -v client="$client" -v from="$from" -v server="$server" -v to="$to" '
     function pattern(address, port, byte) {
@@ -28,7 +29,7 @@ find_user() {
     }
     BEGIN { from = pattern(client, from); to = pattern(server, to) }
     { sub(/^0000000000000000FFFF0000/, "", $2); sub(/^0000000000000000FFFF0000/, "", $3) }
-    $4 != "06" && $2 ~ from && $3 ~ to { uid[$2 " " $3] = $4 == "01" ? $8 : "" }
+    $4 != "06" && $2 ~ from && $3 ~ to { uid[$2 " " $3] = $10 ? $8 : "" }
     $4 != "06" && $2 ~ to && $3 ~ from { accepted[$3 " " $2] = 1 }
     END { for (ends in uid) if (ends in accepted) { found++; user = uid[ends] }; if (found == 1) print user }
   ' /proc/self/net/tcp /proc/self/net/tcp6

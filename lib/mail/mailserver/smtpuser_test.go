@@ -80,3 +80,33 @@ func TestUnknownClientOfSecondPass(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+// TestClientThatHasFinishedSending: a client such as nc -N is identified while it waits for the replies, but one that
+// has gone is not taken for root.
+func TestClientThatHasFinishedSending(t *testing.T) {
+	server, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	to := server.Addr().(*net.TCPAddr)
+	client, err := net.DialTCP("tcp", nil, to)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	const format = "client_address=127.0.0.1\nclient_port=%d\nserver_address=127.0.0.1\nserver_port=%d"
+	request := fmt.Sprintf(format, client.LocalAddr().(*net.TCPAddr).Port, to.Port)
+	connected := askUserScript(t, request)
+	action, _, _ := strings.Cut(connected, ";") // The header ends with the date.
+	if err := client.CloseWrite(); err != nil {
+		t.Fatal(err)
+	}
+	if got := askUserScript(t, request); !strings.HasPrefix(got, action) || strings.HasPrefix(got, "action=DEFER ") {
+		t.Errorf("after a shutdown: %q; before: %q", got, connected)
+	}
+	client.Close()
+	if got := askUserScript(t, request); !strings.HasPrefix(got, "action=DEFER ") {
+		t.Errorf("after it has closed its socket: %q", got)
+	}
+}
