@@ -32,6 +32,20 @@ func TestExplain(t *testing.T) {
 	}
 }
 
+// TestExplainWithoutLogin: a hint does not name database.login if root logs in at the socket.
+func TestExplainWithoutLogin(t *testing.T) {
+	s := &Server{Name: "192.0.2.3", Port: "3306"}
+	for _, message := range []string{
+		"ERROR 1698 (28000): Access denied for user 'root'@'localhost'",
+		"ERROR 1044 (42000) at line 1: Access denied for user 'root'@'localhost' to database 'shop'",
+	} {
+		hint := fault.HintOf(s.Explain(errors.New("exit status 1"), message))
+		if !strings.Contains(hint, "GRANT ALL ON *.* TO root@localhost") {
+			t.Errorf("%s: hint %q", message, hint)
+		}
+	}
+}
+
 // TestTLSOptions: sessions verify the server as the administrator does, but never present the administrator's key.
 func TestTLSOptions(t *testing.T) {
 	got := tlsOptions("[client]\r\nuser = ssl\r\n ssl_ca = \"/etc/my ca.pem\" # ours\r\nssl-key=/root/key\nssl-verify-server-cert\n# ssl\n")
