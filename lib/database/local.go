@@ -133,13 +133,22 @@ func (s *Server) pollWithHeadings(ctx context.Context, statements string) ([]str
 	}
 	ctx, cancel := fault.WithTimeout(ctx, AskLimit, s.String())
 	defer cancel()
+	findsSocket := s.poller(ctx) != nil
+	if findsSocket {
+		statements = "SELECT @@socket; " + statements
+	}
 	cmd := s.AsAdmin(ctx, ClientProgram, "--connect-timeout=10", "--batch", "--default-character-set=binary", "--column-names", "--execute="+statements)
 	var out bytes.Buffer
 	cmd.Stdout = &out
 	if err := s.RunClient(ctx, cmd, nil); err != nil {
 		return nil, err
 	}
-	return strings.Split(strings.TrimSuffix(out.String(), "\n"), "\n"), nil
+	lines := strings.Split(strings.TrimSuffix(out.String(), "\n"), "\n")
+	if findsSocket && len(lines) >= 2 {
+		s.learnSocket(ctx, Columns(lines[1])[0])
+		return lines[2:], nil
+	}
+	return lines, nil
 }
 
 // Schema is a database of any owner.

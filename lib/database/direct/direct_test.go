@@ -24,6 +24,16 @@ type daemon struct {
 func start(t *testing.T) *daemon {
 	d := &daemon{Fixture: databasetest.Start(t)}
 	d.own = &database.Server{Name: "web1", Own: true, Socket: d.Socket}
+	d.newPoller(t)
+	rows, err := d.own.Poll(d.ctx, "DO 1") // The first poll finds the socket.
+	d.Check(err)
+	if rows != nil {
+		t.Fatalf("DO 1 printed %q", rows)
+	}
+	return d
+}
+
+func (d *daemon) newPoller(t *testing.T) {
 	d.ctx = database.WithPoller(t.Context(), &database.Poller{
 		Ask: func(ctx context.Context, socket, statements string) ([]database.Result, error) {
 			results, err := direct.Ask(ctx, socket, statements)
@@ -35,12 +45,6 @@ func start(t *testing.T) *daemon {
 			return results, err
 		},
 	})
-	rows, err := d.own.Poll(d.ctx, "DO 1") // The first poll finds the socket.
-	d.Check(err)
-	if rows != nil {
-		t.Fatalf("DO 1 printed %q", rows)
-	}
-	return d
 }
 
 func TestPollAnswersLikeTheClient(t *testing.T) {
@@ -73,6 +77,23 @@ func TestPollAnswersLikeTheClient(t *testing.T) {
 	}
 	if d.answers != len(cases)+2 {
 		t.Errorf("%d of %d polls were answered without the client", d.answers, len(cases)+2)
+	}
+}
+
+// A standby may ask for nothing but the status of its replica.
+func TestReplicaStatusFindsTheSocket(t *testing.T) {
+	d := start(t)
+	d.newPoller(t)
+	d.Admin("SET GLOBAL server_id = 7; CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_USER = 'ann'")
+	for answers := range 2 {
+		status, err := d.own.ReplicaStatus(d.ctx, "@@server_id")
+		d.Check(err)
+		if status["Master_User"] != "ann" || status["@@server_id"] != "7" || status["@@socket"] != "" {
+			t.Errorf("status: %q", status)
+		}
+		if d.answers != answers {
+			t.Errorf("%d polls were answered without the client, want %d", d.answers, answers)
+		}
 	}
 }
 
