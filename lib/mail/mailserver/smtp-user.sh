@@ -24,7 +24,7 @@ check_login() {
 find_user() {
   awk -v client="$client" -v from="$from" -v server="$server" -v to="$to" '
     function pattern(address, port, byte) {
-      if (split(address, byte, ".") != 4) return sprintf(":%04X$", port)
+      if (split(address, byte, ".") != 4) return sprintf(".........:%04X$", port) # too long for IPv4
       return sprintf("^%02X%02X%02X%02X:%04X$", byte[4], byte[3], byte[2], byte[1], port)
     }
     BEGIN { from = pattern(client, from); to = pattern(server, to) }

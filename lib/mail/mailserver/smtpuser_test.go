@@ -63,7 +63,7 @@ func TestCopiedPorts(t *testing.T) {
 		{"127.0.0.3", "127.0.0.1", identified},
 		{"127.0.0.4", "127.0.0.1", "action=DEFER "},
 		{"127.0.0.2", "127.0.0.4", "action=DEFER "},
-		{"::1", "::1", "action=DEFER "}, // Only the ports are compared, and they are ambiguous.
+		{"::1", "::1", "action=DEFER "},
 	} {
 		const request = "client_address=%s\nclient_port=%d\nserver_address=%s\nserver_port=%d"
 		got := askUserScript(t, fmt.Sprintf(request, c.client, from, c.server, server.Addr().(*net.TCPAddr).Port))
@@ -108,5 +108,28 @@ func TestClientThatHasFinishedSending(t *testing.T) {
 	client.Close()
 	if got := askUserScript(t, request); !strings.HasPrefix(got, "action=DEFER ") {
 		t.Errorf("after it has closed its socket: %q", got)
+	}
+}
+
+// TestAddressFamilies: an IPv6 client is found by its ports, but not in an IPv4 connection that has them.
+func TestAddressFamilies(t *testing.T) {
+	for address, found := range map[string]bool{"127.0.0.1:0": false, "[::1]:0": true} {
+		t.Run(address, func(t *testing.T) {
+			server, err := net.Listen("tcp", address)
+			if err != nil {
+				t.Skip(err)
+			}
+			defer server.Close()
+			client, err := net.Dial("tcp", server.Addr().String())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer client.Close()
+			const request = "client_address=::1\nclient_port=%d\nserver_address=::1\nserver_port=%d"
+			got := askUserScript(t, fmt.Sprintf(request, client.LocalAddr().(*net.TCPAddr).Port, server.Addr().(*net.TCPAddr).Port))
+			if strings.HasPrefix(got, "action=DEFER ") == found {
+				t.Errorf("got %q", got)
+			}
+		})
 	}
 }
