@@ -236,10 +236,13 @@ func (s *Server) Explain(err error, messages string) error {
 		return fault.Hint(fault.New(fault.Failed, "no disk space left for %s: %w", s, e), "free up space on that server: df -h; du -sh \"$(mariadb -NBe 'SELECT @@datadir')\"*")
 	case s.Own && is("2002"):
 		return s.NotRunningError()
-	case s.Login == "" && is("1045", "1698"):
+	case s.Login == "" && is("1045", "1698") && strings.Contains(e.Text, "'root'@"):
 		return fault.Hint(fault.New(fault.Failed, "%s denied root access through its socket: %w", s, e), "run this on the database server: GRANT ALL ON *.* TO root@localhost IDENTIFIED VIA unix_socket WITH GRANT OPTION")
 	case is("1290") && strings.Contains(e.Text, "read-only"):
 		return fault.Hint(fault.New(fault.Failed, "%s is read-only: %w", s, e), "if it is a replica, promote it: iwx-standby promote; otherwise run this on it: SET GLOBAL read_only = 0")
+	case s.Login == "" && is("1045", "1130", "1698"): // A site's own login has failed.
+		rejected := fault.New(fault.Failed, "%s rejected the login: %w", s, e)
+		return fault.Hint(rejected, "to list the accounts: %s", s.ByHand(ClientProgram, "-e", "SELECT user, host FROM mysql.user"))
 	case is("1045", "1130", "1698"):
 		return fault.Hint(fault.New(fault.Failed, "%s rejected the login: %w", s, e), "check the file that database.login in iwx.toml(5) points to; to test it: %s", try)
 	case s.Login == "" && e.Denied():

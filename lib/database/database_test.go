@@ -35,13 +35,14 @@ func TestExplain(t *testing.T) {
 // TestExplainWithoutLogin: a hint does not name database.login if root logs in at the socket.
 func TestExplainWithoutLogin(t *testing.T) {
 	s := &Server{Name: "192.0.2.3", Port: "3306"}
-	for _, message := range []string{
-		"ERROR 1698 (28000): Access denied for user 'root'@'localhost'",
-		"ERROR 1044 (42000) at line 1: Access denied for user 'root'@'localhost' to database 'shop'",
+	for message, want := range map[string]string{
+		"ERROR 1698 (28000): Access denied for user 'root'@'localhost'":                              "GRANT ALL ON *.* TO root@localhost",
+		"ERROR 1044 (42000) at line 1: Access denied for user 'root'@'localhost' to database 'shop'": "GRANT ALL ON *.* TO root@localhost",
+		"ERROR 1045 (28000): Access denied for user 'shop'@'192.0.2.3' (using password: YES)":        "to list the accounts: mariadb ",
 	} {
 		hint := fault.HintOf(s.Explain(errors.New("exit status 1"), message))
-		if !strings.Contains(hint, "GRANT ALL ON *.* TO root@localhost") {
-			t.Errorf("%s: hint %q", message, hint)
+		if !strings.Contains(hint, want) {
+			t.Errorf("%s: hint %q, want %q", message, hint, want)
 		}
 	}
 }
