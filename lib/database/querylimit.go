@@ -3,6 +3,7 @@ package database
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
 	"iwx/lib/local"
@@ -41,7 +42,8 @@ func (l *QueryLimiter) Run(ctx context.Context) error {
 			return err
 		}
 		queries, err := server.Queries(ctx)
-		if fault.CodeOf(err) == fault.Busy { // It is restarting or full, which the status reports. A long pause would lift the limit.
+		shutsDown := slices.Contains([]string{"1053", "1927", "2006"}, ErrorNumber(err))
+		if shutsDown || fault.CodeOf(err) == fault.Busy { // The status reports that. A long pause would lift the limit.
 			return nil
 		}
 		if len(queries) > 0 && queries[0].Running > 0 && (owners == nil || age() > keepSites) {
