@@ -67,7 +67,7 @@ func chains(ctx context.Context, item converge.Item) (string, error) {
 
 // Check implements converge.Applier.
 func (Applier) Check(ctx context.Context, item converge.Item) (string, error) {
-	if text, err := chains(ctx, item); err != nil || tableOf(item).Has(ctx, text) {
+	if text, err := chains(ctx, item); err != nil || tableOf(item).Has(text) {
 		return "", err
 	}
 	if item.Name == BansItem {

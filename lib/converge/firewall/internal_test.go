@@ -1,6 +1,7 @@
 package firewall
 
 import (
+	"errors"
 	"net/netip"
 	"runtime"
 	"strings"
@@ -37,5 +38,32 @@ func TestApplier(t *testing.T) {
 	err := a.Remove(ctx, item)
 	if rules, _ := command.Output(ctx, "nft", "list", "ruleset"); rules != "" {
 		t.Errorf("left behind: %s, %v", rules, err)
+	}
+}
+
+// TestHas: a table is recognized among others, and missed after the usual ways of losing it.
+func TestHas(t *testing.T) {
+	testenv.NeedRoot(t)
+	testenv.Need(t, "nft")
+	runtime.LockOSThread() // The thread ends with the test, and its namespace with it.
+	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+		t.Fatal(err)
+	}
+	chains, others := Chain("filter", "input", 0, "tcp dport 1 drop\n"), Chain("filter", "input", 0, "tcp dport 2 drop\n")
+	for _, table := range []Table{Internal, Diverted, Direct, Banned} {
+		for _, loss := range []string{"flush ruleset", "flush table inet " + string(table), "delete table inet " + string(table)} {
+			if err := errors.Join(Table("other").Put(t.Context(), others), table.Put(t.Context(), chains)); err != nil {
+				t.Fatal(err)
+			}
+			if !table.Has(chains) || table.Has(others) || table.Has("") || !table.HasRules("filter_input_0") || table.HasRules("out") {
+				t.Errorf("%s is not recognized", table)
+			}
+			if _, err := command.Run(t.Context(), "nft", loss); err != nil {
+				t.Fatal(err)
+			}
+			if table.Has(chains) || !table.Has("") || table.HasRules("filter_input_0") {
+				t.Errorf("%s is still found after %s", table, loss)
+			}
+		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/sockets"
 )
 
 // Table is the name of a table for both IP versions.
@@ -27,23 +28,26 @@ const (
 	Banned   Table = "iwx-bans"     // blocks visitors
 )
 
-// mark returns a comment by which a version of the rules can be recognized.
-func mark(chains string) string { return fmt.Sprintf(`comment "%.8x"`, sha256.Sum256([]byte(chains))) }
+// revision returns the comment by which a version of the rules can be recognized.
+func revision(chains string) string { return fmt.Sprintf("%.8x", sha256.Sum256([]byte(chains))) }
 
 // Has reports whether the table has what Put wrote for these chains.
-func (t Table) Has(ctx context.Context, chains string) bool {
-	out, err := command.Run(ctx, "nft", "list chain inet "+string(t)+" revision")
-	return chains == "" && err != nil && ctx.Err() == nil || strings.Contains(string(out), mark(chains))
+func (t Table) Has(chains string) bool {
+	rules, err := t.rules("revision")
+	if chains == "" { // A server without nftables has no table either.
+		return len(rules) == 0 && !errors.Is(err, sockets.ErrInterrupted)
+	}
+	return len(rules) > 0 && strings.Contains(rules[0], revision(chains))
 }
 
 // Put replaces the table's chains in one transaction, or deletes the table if there are none. Repeating it changes nothing.
 func (t Table) Put(ctx context.Context, chains string) error {
-	if t.Has(ctx, chains) {
+	if t.Has(chains) {
 		return nil
 	}
 	text := fmt.Sprintf("add table inet %s; delete table inet %[1]s\n", t)
 	if chains != "" {
-		text += fmt.Sprintf("table inet %s {\n%schain revision { return %s; }\n}\n", t, chains, mark(chains))
+		text += fmt.Sprintf("table inet %s {\n%schain revision { return comment %q; }\n}\n", t, chains, revision(chains))
 	}
 	cmd := command.Clean(ctx, "nft", "-f", "-") // Bans do not fit into an argument.
 	cmd.Stdin = strings.NewReader(text)

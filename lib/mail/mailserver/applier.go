@@ -61,9 +61,9 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	}
 	proxy := (*proxyRules)(s.spec.Proxy)
 	switch {
-	case !isClosed(ctx, s.spec.SendmailOnly):
+	case !isClosed(s.spec.SendmailOnly):
 		return "allow or block SMTP access for site scripts", nil
-	case !proxy.isGuarded(ctx), proxy.isOpen(ctx) != ProxyIsOpen(a.Root):
+	case !proxy.isGuarded(ctx), proxy.isOpen() != ProxyIsOpen(a.Root):
 		return "restrict the PROXY protocol ports to the balancers", nil
 	case s.filter && !s.answers(ctx):
 		return "start rspamd, which signs mail", nil

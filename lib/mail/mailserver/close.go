@@ -29,7 +29,7 @@ func smtpChains(uids string) string {
 }
 
 // isClosed reports whether SMTP is closed to these users, and to nobody else.
-func isClosed(ctx context.Context, uids string) bool { return smtpTable.Has(ctx, smtpChains(uids)) }
+func isClosed(uids string) bool { return smtpTable.Has(smtpChains(uids)) }
 
 // closeSMTP closes the ports for SMTP to these users, instead of former ones.
 func closeSMTP(ctx context.Context, uids string) error {
@@ -60,7 +60,7 @@ func (p *proxyRules) chains() (input string) {
 
 // isGuarded reports whether the kernel has the rules for p, or none for nil. Without nftables there is nothing to do.
 func (p *proxyRules) isGuarded(ctx context.Context) bool {
-	if proxyTable.Has(ctx, p.chains()) {
+	if proxyTable.Has(p.chains()) {
 		return true
 	}
 	_, err := command.Output(ctx, "nft", "list", "tables")
@@ -80,8 +80,8 @@ func (p *proxyRules) guard(ctx context.Context) error {
 }
 
 // isOpen reports whether the ports are in use, and the kernel lacks the rules for them.
-func (p *proxyRules) isOpen(ctx context.Context) bool {
-	return p != nil && !proxyTable.Has(ctx, p.chains())
+func (p *proxyRules) isOpen() bool {
+	return p != nil && !proxyTable.Has(p.chains())
 }
 
 // openMark is the file that exists while the server cannot restrict the ports that expect the PROXY protocol.
@@ -94,7 +94,7 @@ func ProxyIsOpen(root string) bool { return atomicfile.Exists(PlacesAt(root).ope
 func (p Places) guardProxy(ctx context.Context, spec *mailitem.Proxy) error {
 	proxy := (*proxyRules)(spec)
 	err := proxy.guard(ctx)
-	if proxy.isOpen(ctx) {
+	if proxy.isOpen() {
 		return errors.Join(err, atomicfile.Write(p.openMark(), nil, 0o644))
 	}
 	return errors.Join(err, atomicfile.Remove(p.openMark()))

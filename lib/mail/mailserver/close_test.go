@@ -38,7 +38,7 @@ func TestCloseSMTP(t *testing.T) {
 		uids        string
 		first, last bool // whether 20000 and 20009 connect
 	}{{"", true, true}, {"20000-20009", false, false}, {"20000-20004", false, true}, {"", true, true}} {
-		if err := closeSMTP(t.Context(), step.uids); err != nil || !isClosed(t.Context(), step.uids) {
+		if err := closeSMTP(t.Context(), step.uids); err != nil || !isClosed(step.uids) {
 			t.Errorf("%q: %v", step.uids, err)
 		}
 		if first, last := connects("20000"), connects("20009"); first != step.first || last != step.last || !connects("33") {

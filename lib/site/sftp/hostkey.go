@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"iwx/lib/converge"
+	"iwx/lib/converge/firewall"
 	"iwx/lib/site/hostkeys"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
@@ -24,7 +25,8 @@ import (
 const (
 	socketUnit = "iwx-sftp.socket"
 	socketPort = 2486 // as in that unit
-	table      = "inet iwx-sftp"
+	tableName  = "iwx-sftp"
+	table      = "inet " + tableName
 )
 
 // Applier is the converge.Applier of siteitem.KindHostKeys. Run is iwx's directory below /run.
@@ -67,8 +69,8 @@ func (a Applier) Check(ctx context.Context, item converge.Item) (change string, 
 		return "", err
 	}
 	is, _ := atomicfile.ReadText(a.environment())
-	_, flushed := command.Run(ctx, "nft", "list table "+table)
-	if listens, err := systemd.IsActive(ctx, socketUnit); err != nil || listens && is == want && flushed == nil {
+	redirects := firewall.Table(tableName).HasRules("out")
+	if listens, err := systemd.IsActive(ctx, socketUnit); err != nil || listens && is == want && redirects {
 		return "", err
 	}
 	return "present the SSH host keys that customers know at the cluster's addresses", nil
