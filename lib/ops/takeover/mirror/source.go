@@ -103,15 +103,10 @@ func (s *Source) serveShare(ctx context.Context, req *cluster.MirrorRequest) (*o
 	if source := s.Profiles.Last(); source == nil || !slices.Contains(source.Mirrored(), req.Share) {
 		return nil, cluster.Refuse(cluster.RefusedMalformed, "", "the manager has no files at %.120q for the standby", req.Share)
 	}
-
-	// Refuse while the manager lacks files of sites: rsync would delete the mirror's copy of them.
-	lost, err := snapshot.LostSites(ctx, s.Server)
-	if err != nil {
-		return nil, err
-	}
-	if len(lost) > 0 && req.Share != mailserver.Mailboxes {
-		return nil, cluster.Refuse(cluster.RefusedFailed, "restore them on the manager: iwx-backup restore --all; or copy them back from "+standby.Files(s.Server.LatestConfig().Standby.Directory, req.Share)+" on the standby",
-			"the manager is missing the files of %s, which the mirror may still have: %s", human.Count(len(lost), "site", "sites"), lost[0].Domain)
+	if req.Share != mailserver.Mailboxes {
+		if err := s.refuseLostSites(ctx, req.Share); err != nil {
+			return nil, err
+		}
 	}
 	priority := standby.Background
 	if s.Role.Switching() {
@@ -125,6 +120,18 @@ func (s *Source) serveShare(ctx context.Context, req *cluster.MirrorRequest) (*o
 		return s.Role.AfterMailStops(file)
 	}
 	return file, nil
+}
+
+// refuseLostSites fails while the manager lacks files of sites: rsync would delete the mirror's copy of them.
+func (s *Source) refuseLostSites(ctx context.Context, share string) error {
+	lost, err := snapshot.LostSites(ctx, s.Server)
+	if err != nil || len(lost) == 0 {
+		return err
+	}
+	mirror := standby.Files(s.Server.LatestConfig().Standby.Directory, share)
+	hint := "restore them on the manager: iwx-backup restore --all; or copy them back from " + mirror + " on the standby"
+	return cluster.Refuse(cluster.RefusedFailed, hint, "the manager is missing the files of %s, which the mirror may still have: %s",
+		human.Count(len(lost), "site", "sites"), lost[0].Domain)
 }
 
 // serveChanges answers the standby's query. In a switchover, it stops mail before it lists the mailboxes.
