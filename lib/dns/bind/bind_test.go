@@ -83,6 +83,35 @@ func TestCluster(t *testing.T) {
 	web3.comes("www.d.example", "192.0.2.80", atOnce())
 }
 
+// TestCatalogIsTransferredOncePerSerial: a node that keeps checking does not fill the manager's log, and learns of a new zone.
+func TestCatalogIsTransferredOncePerSerial(t *testing.T) {
+	if !alone(t) {
+		return
+	}
+	c := newCluster(t)
+	var zones []Zone
+	var names []string
+	for _, name := range []string{"a.example", "b.example"} {
+		zones, names = append(zones, zoneOf(name, "192.0.2.80")), append(names, name)
+		c.serve(t, zones...)
+		manager, err := c.web1.upstream(t.Context(), c.of(c.web1))
+		if manager == nil {
+			t.Fatalf("the manager does not answer: %v", err)
+		}
+		defer manager.Close()
+		for range 3 {
+			members, err := c.web1.catalogMembers(t.Context(), manager)
+			slices.Sort(members)
+			if err != nil || !slices.Equal(members, names) {
+				t.Fatalf("the catalog has %q, want %q: %v", members, names, err)
+			}
+		}
+		if n := strings.Count(c.manager.log(), "AXFR started"); n != len(zones) {
+			t.Errorf("%d transfers of %d versions:\n%s", n, len(zones), c.manager.log())
+		}
+	}
+}
+
 // TestEarly: a node that starts before the manager serves zones has them soon after, even without a
 // notification. If the manager refuses a node for good, the error names the manager.
 func TestEarly(t *testing.T) {

@@ -203,17 +203,9 @@ func (s *Server) Behind(ctx context.Context, want *dnsitem.Secondary) (zones []s
 	}
 	defer here.Close()
 
-	// The catalog names the zones.
-	records, err := manager.transfer(Catalog)
+	served, err := s.catalogMembers(ctx, manager)
 	if err != nil {
 		return nil, err
-	}
-	var served []string
-	for _, rr := range records {
-		ptr, is := rr.(*dns.PTR)
-		if is && strings.HasSuffix(ptr.Hdr.Name, ".zones."+dns.Fqdn(Catalog)) {
-			served = append(served, strings.TrimSuffix(ptr.Ptr, "."))
-		}
 	}
 	list, err := s.statements()
 	if err != nil {
