@@ -14,6 +14,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/sockets"
 )
 
@@ -44,9 +45,17 @@ func NearLimits(ctx context.Context, root string, manager bool) []mail.Load {
 
 func (p Places) localConf() string { return filepath.Join(p.Dovecot, "local.conf") }
 
+// dovecotFiles returns the files from which Dovecot gets its settings, and the directories in which more can appear.
+func (p Places) dovecotFiles() []string {
+	additions := filepath.Join(p.Dovecot, "conf.d")
+	files, _ := filepath.Glob(filepath.Join(additions, "99-iwx-*.conf")) // The pattern is valid.
+	files = append(files, p.Dovecot, additions, p.config(), p.localConf())
+	return lists.Filter(files, atomicfile.Exists)
+}
+
 // dovecotNumber returns a numeric setting of Dovecot, or 0.
 func (p Places) dovecotNumber(ctx context.Context, name string) int {
-	out, _ := command.Output(ctx, "doveconf", "-c", p.config(), name)
+	out, _ := command.Recall(ctx, p.dovecotFiles(), "doveconf", "-c", p.config(), name)
 	out = strings.TrimSuffix(out, "\n}") // Dovecot 2.4 prints the whole section
 	n, _ := strconv.Atoi(out[strings.LastIndexByte(out, ' ')+1:])
 	return n
