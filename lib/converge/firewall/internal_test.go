@@ -61,9 +61,27 @@ func TestHas(t *testing.T) {
 			if _, err := command.Run(t.Context(), "nft", loss); err != nil {
 				t.Fatal(err)
 			}
-			if table.Has(chains) || !table.Has("") || table.HasRules("filter_input_0") {
+			if table.Has(chains) || table.HasRules("filter_input_0") {
 				t.Errorf("%s is still found after %s", table, loss)
 			}
+			if isLeftEmpty := strings.HasPrefix(loss, "flush table"); table.Has("") == isLeftEmpty {
+				t.Errorf("after %s, it is wrong about whether %s exists", loss, table)
+			}
 		}
+	}
+
+	// An administrator loads a saved ruleset without a flush, which brings back former rules.
+	if err := Banned.Put(t.Context(), others); err != nil {
+		t.Fatal(err)
+	}
+	saved, err := command.Output(t.Context(), "nft", "list", "ruleset")
+	if err := errors.Join(err, Banned.Put(t.Context(), chains)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := command.Run(t.Context(), "nft", saved); err != nil {
+		t.Fatal(err)
+	}
+	if Banned.Has(chains) {
+		t.Error("the former rules are not noticed")
 	}
 }

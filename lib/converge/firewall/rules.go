@@ -2,7 +2,6 @@ package firewall
 
 import (
 	"encoding/binary"
-	"os"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -10,36 +9,43 @@ import (
 	"iwx/lib/sys/sockets"
 )
 
-// rules returns the rules of one of the table's chains, in the kernel's encoding, which has their comments as text. A
-// missing table or chain has none. Every server keeps asking for them, so this does not start nft.
-func (t Table) rules(chain string) (rules []string, err error) {
-	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
-	if err != nil {
-		return nil, os.NewSyscallError("socket", err)
-	}
-	defer unix.Close(fd)
-	body := []byte{unix.NFPROTO_INET, unix.NFNETLINK_V0, 0, 0} // struct nfgenmsg
-	body = appendAttribute(body, unix.NFTA_RULE_TABLE, string(t))
-	body = appendAttribute(body, unix.NFTA_RULE_CHAIN, chain)
-	header, err := binary.Append(nil, binary.NativeEndian, unix.NlMsghdr{
-		Len:   uint32(unix.SizeofNlMsghdr + len(body)),
-		Type:  unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_GETRULE,
-		Flags: unix.NLM_F_REQUEST | unix.NLM_F_DUMP,
-	})
-	if err != nil {
-		return nil, err
-	}
-	err = sockets.Dump(fd, slices.Concat(header, body), make([]byte, 32<<10), func(rule []byte) error {
-		rules = append(rules, string(rule))
-		return nil
-	})
-	return rules, err
+// Every server keeps checking its tables, so this file asks the kernel through netlink(7) instead of starting nft. What
+// cannot be read counts as missing, as it is on a server without nftables.
+
+// exists reports whether the kernel has the table, even if it is empty.
+func (t Table) exists() bool {
+	name := appendAttribute(nil, unix.NFTA_TABLE_NAME, string(t))
+	return len(askKernel(unix.NFT_MSG_GETTABLE, unix.NLM_F_ACK, name)) > 0
+}
+
+// rules returns the rules of one of the table's chains, in the kernel's encoding, which has their comments as text.
+func (t Table) rules(chain string) []string {
+	names := appendAttribute(nil, unix.NFTA_RULE_TABLE, string(t))
+	names = appendAttribute(names, unix.NFTA_RULE_CHAIN, chain)
+	return askKernel(unix.NFT_MSG_GETRULE, unix.NLM_F_DUMP, names)
 }
 
 // HasRules reports whether a chain of the table exists, and is not empty.
-func (t Table) HasRules(chain string) bool {
-	rules, _ := t.rules(chain) // Rules that cannot be read count as missing.
-	return len(rules) > 0
+func (t Table) HasRules(chain string) bool { return len(t.rules(chain)) > 0 }
+
+// askKernel sends one request about the family inet, and returns the messages of the answer.
+func askKernel(request, flags uint16, attributes []byte) (answers []string) {
+	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
+	if err != nil {
+		return nil
+	}
+	defer unix.Close(fd)
+	family := []byte{unix.NFPROTO_INET, unix.NFNETLINK_V0, 0, 0}        // struct nfgenmsg
+	header, _ := binary.Append(nil, binary.NativeEndian, unix.NlMsghdr{ // It has a fixed size.
+		Len:   uint32(unix.SizeofNlMsghdr + len(family) + len(attributes)),
+		Type:  unix.NFNL_SUBSYS_NFTABLES<<8 | request,
+		Flags: unix.NLM_F_REQUEST | flags,
+	})
+	_ = sockets.Dump(fd, slices.Concat(header, family, attributes), make([]byte, 32<<10), func(answer []byte) error {
+		answers = append(answers, string(answer))
+		return nil
+	})
+	return answers
 }
 
 // appendAttribute adds a text to a netlink message, with its terminator and padding.

@@ -14,7 +14,6 @@ import (
 
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/sockets"
 )
 
 // Table is the name of a table for both IP versions.
@@ -33,11 +32,11 @@ func revision(chains string) string { return fmt.Sprintf("%.8x", sha256.Sum256([
 
 // Has reports whether the table has what Put wrote for these chains.
 func (t Table) Has(chains string) bool {
-	rules, err := t.rules("revision")
-	if chains == "" { // A server without nftables has no table either.
-		return len(rules) == 0 && !errors.Is(err, sockets.ErrInterrupted)
+	if chains == "" {
+		return !t.exists()
 	}
-	return len(rules) > 0 && strings.Contains(rules[0], revision(chains))
+	rules := t.rules("revision") // There are more if a saved ruleset has been loaded on top of the table.
+	return len(rules) == 1 && strings.Contains(rules[0], revision(chains))
 }
 
 // Put replaces the table's chains in one transaction, or deletes the table if there are none. Repeating it changes nothing.
