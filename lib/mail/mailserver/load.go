@@ -45,12 +45,13 @@ func NearLimits(ctx context.Context, root string, manager bool) []mail.Load {
 
 func (p Places) localConf() string { return filepath.Join(p.Dovecot, "local.conf") }
 
-// dovecotFiles returns the files from which Dovecot gets its settings, and the directories in which more can appear.
+// dovecotFiles returns the files from which Dovecot may get its settings, and the directories in which more can appear.
 func (p Places) dovecotFiles() []string {
 	additions := filepath.Join(p.Dovecot, "conf.d")
-	files, _ := filepath.Glob(filepath.Join(additions, "99-iwx-*.conf")) // The pattern is valid.
-	files = append(files, p.Dovecot, additions, p.config(), p.localConf())
-	return lists.Filter(files, atomicfile.Exists)
+	added, _ := filepath.Glob(filepath.Join(additions, "*.conf"))  // The patterns are valid.
+	beside, _ := filepath.Glob(filepath.Join(p.Dovecot, "*.conf")) // local.conf, and what it is likely to include
+	directories := lists.Filter([]string{p.Dovecot, additions}, atomicfile.Exists)
+	return slices.Concat(directories, added, beside)
 }
 
 // dovecotNumber returns a numeric setting of Dovecot, or 0.
