@@ -18,6 +18,6 @@ func HasSieve(ctx context.Context) bool { return DovecotHas(ctx, "managesieve") 
 
 // DovecotHas reports whether Dovecot is installed with one of its optional programs, such as "lmtp".
 func DovecotHas(ctx context.Context, program string) bool {
-	libexec, err := command.Output(ctx, "doveconf", "-d", "-h", "libexec_dir")
+	libexec, err := command.Recall(ctx, nil, "doveconf", "-d", "-h", "libexec_dir")
 	return err == nil && atomicfile.Exists(filepath.Join(libexec, program))
 }
