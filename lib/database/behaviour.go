@@ -34,7 +34,7 @@ type Behaviour map[string]string
 // ReadBehaviour returns that of this server's MariaDB.
 func ReadBehaviour(ctx context.Context, here *local.Server) (Behaviour, error) {
 	names := strings.Fields("version max_connections " + sameVariables + " " + seriesVariables + " " + limitVariables)
-	rows, err := AtSocket(here).Query(ctx, "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('"+strings.Join(names, "', '")+"')",
+	rows, err := AtSocket(here).Poll(ctx, "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('"+strings.Join(names, "', '")+"')",
 		"SHOW GLOBAL STATUS LIKE 'Max_used_connections'",
 		"SELECT 'offset', TIMEDIFF(NOW(), UTC_TIMESTAMP())",
 		`SELECT CONCAT('plugin ', plugin_name), 'loaded' FROM information_schema.plugins

@@ -22,7 +22,7 @@ func SelfTestLogin(ctx context.Context, here *local.Server) (*selftest.Login, er
 	}
 	password := s.Password(&site.Database{Site: &site.Site{Account: site.Account{User: selfTestUser}}})
 	login := &selftest.Login{Host: s.Name, Port: s.Port, User: selfTestUser, Password: password, TLS: s.TLS != nil}
-	rows, err := s.Query(ctx, "SELECT @@read_only", "SELECT Host FROM mysql.user WHERE User = "+QuoteText(selfTestUser))
+	rows, err := s.Poll(ctx, "SELECT @@read_only", "SELECT Host FROM mysql.user WHERE User = "+QuoteText(selfTestUser))
 	if err != nil || len(rows) == 0 {
 		return nil, err
 	}

@@ -27,7 +27,7 @@ func CheckWritable(ctx context.Context, here *local.Server) error {
 }
 
 func (s *Server) CheckWritable(ctx context.Context) error {
-	rows, err := s.Query(ctx, "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('datadir', 'read_only', 'innodb_read_only')")
+	rows, err := s.Poll(ctx, "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('datadir', 'read_only', 'innodb_read_only')")
 	for _, row := range rows {
 		switch f := Columns(row); {
 		case f[0] != "datadir" && f[1] != "OFF":
