@@ -49,6 +49,15 @@ func Source(server *local.Server) []string {
 
 // LostSites returns the sites whose files are missing on the manager.
 func LostSites(ctx context.Context, server *local.Server) ([]*site.Site, error) {
+	sites, err := SitesWithFiles(ctx, server)
+	if err != nil {
+		return nil, err
+	}
+	return account.Homes{Root: server.Root}.Lost(ctx, sites)
+}
+
+// SitesWithFiles returns one site for each directory that should exist, sorted by domain.
+func SitesWithFiles(ctx context.Context, server *local.Server) ([]*site.Site, error) {
 	rows, err := server.Store.Sites(ctx)
 	if err != nil {
 		return nil, err
@@ -59,6 +68,6 @@ func LostSites(ctx context.Context, server *local.Server) ([]*site.Site, error) 
 			byDir[s.Dir] = &s.Site
 		}
 	}
-	sites := slices.SortedFunc(maps.Values(byDir), func(a, b *site.Site) int { return strings.Compare(a.Domain, b.Domain) })
-	return account.Homes{Root: server.Root}.Lost(ctx, sites)
+	byDomain := func(a, b *site.Site) int { return strings.Compare(a.Domain, b.Domain) }
+	return slices.SortedFunc(maps.Values(byDir), byDomain), nil
 }

@@ -26,9 +26,11 @@ import (
 	"iwx/lib/ops/appliers"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/ops/takeover/handover"
+	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // Source answers the standby's requests on the manager.
@@ -122,11 +124,19 @@ func (s *Source) serveShare(ctx context.Context, req *cluster.MirrorRequest) (*o
 	return file, nil
 }
 
-// refuseLostSites fails while the manager lacks files of sites: rsync would delete the mirror's copy of them.
+// refuseLostSites fails while the manager lacks files of sites: rsync would delete the mirror's copy of them. A
+// busy share is copied every few seconds and is on a local disk, so this starts no stat(1), unlike snapshot.LostSites.
 func (s *Source) refuseLostSites(ctx context.Context, share string) error {
-	lost, err := snapshot.LostSites(ctx, s.Server)
-	if err != nil || len(lost) == 0 {
+	sites, err := snapshot.SitesWithFiles(ctx, s.Server)
+	if err != nil {
 		return err
+	}
+	lost := lists.Filter(sites, func(hosted *site.Site) bool {
+		_, err := os.Lstat(filepath.Join("/", s.Server.Root, hosted.Dir))
+		return err != nil
+	})
+	if len(lost) == 0 {
+		return nil
 	}
 	mirror := standby.Files(s.Server.LatestConfig().Standby.Directory, share)
 	hint := "restore them on the manager: iwx-backup restore --all; or copy them back from " + mirror + " on the standby"
