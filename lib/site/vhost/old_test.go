@@ -93,10 +93,21 @@ MaxRequestWorkers 150
 	}
 }
 
-// TestOnlyVisitorsMakeAProcessOld uses this process as the web server's child.
+// TestOnlyVisitorsMakeAProcessOld uses this process as the web server's child. On a kernel without Multipath TCP, both
+// cases use plain TCP.
 func TestOnlyVisitorsMakeAProcessOld(t *testing.T) {
-	listen := func() *net.TCPListener {
-		listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	for name, multipath := range map[string]bool{"TCP": false, "MPTCP": true} {
+		t.Run(name, func(t *testing.T) {
+			var config net.ListenConfig
+			config.SetMultipathTCP(multipath)
+			checkOnlyVisitorsCount(t, config)
+		})
+	}
+}
+
+func checkOnlyVisitorsCount(t *testing.T, config net.ListenConfig) {
+	listen := func() net.Listener {
+		listener, err := config.Listen(t.Context(), "tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -170,7 +170,12 @@ func tcpInode(link string) (inode uint32, isTCP bool) {
 		return 0, false
 	}
 	parsed, err := strconv.ParseUint(strings.TrimSuffix(number, "]"), 10, 32)
-	return uint32(parsed), err == nil && bytes.HasPrefix(protocol, []byte("TCP"))
+	if err != nil {
+		return 0, false
+	}
+	// The kernel lists the subflows of a Multipath TCP socket among the TCP sockets, under that socket's inode.
+	isTCP = bytes.HasPrefix(protocol, []byte("TCP")) || bytes.HasPrefix(protocol, []byte("MPTCP"))
+	return uint32(parsed), isTCP
 }
 
 var (
