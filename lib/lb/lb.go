@@ -94,6 +94,9 @@ type Policy struct {
 	Fallback    Fallback       `json:"fallback"`
 	OneServer   bool           `json:"one_server,omitempty"` // one server at a time takes new connections
 	Check       health.Check   `json:"check"`
+
+	// OneServerByDefault is set if nobody has asked for OneServer. It then ends when iwx-mail gets its first mailboxes.
+	OneServerByDefault bool `json:"one_server_by_default,omitempty"`
 }
 
 // Key is the virtual service's address and port. No two policies have the same.

@@ -23,6 +23,10 @@ type Service struct {
 // one mailbox on shared storage damage its indexes.
 const mailbox = 5 * time.Minute
 
+// WebPersistence is how long a visitor stays with one server if the others may not have the session. It outlasts the
+// 24 minutes for which PHP keeps an idle session (session.gc_maxlifetime).
+const WebPersistence = 30 * time.Minute
+
 // Services returns the services that have a name, in the order of the groups.
 func Services() []Service {
 	return []Service{

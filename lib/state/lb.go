@@ -162,6 +162,13 @@ func (t *tx) savePools(setup lb.Setup) error {
 	return nil
 }
 
+// endOneServerByDefault lets the policies that use one server only by default use all of them. The mailboxes of iwx-mail
+// are safe that way, because the nodes proxy every connection to the manager.
+func (t *tx) endOneServerByDefault() error {
+	return t.exec(`UPDATE policy SET policy = json_remove(policy, '$.one_server', '$.one_server_by_default')
+		WHERE json_extract(policy, '$.one_server_by_default')`)
+}
+
 // saveDrain stores a drain. Those of rolling entries are in the table of turns.
 func (t *tx) saveDrain(d lb.Drain) error {
 	if d.Entry != 0 {

@@ -247,6 +247,11 @@ func (t *tx) putMailDomain(domain, key string, route mail.Route, derive bool) er
 	if err := t.exec(forfeit, domain); err != nil {
 		return err
 	}
+	if !route.SendOnly {
+		if err := t.endOneServerByDefault(); err != nil {
+			return err
+		}
+	}
 	// A domain that becomes send-only keeps receiving mail until its MX record is seen to lead elsewhere, if
 	// it has any address to receive it.
 	return t.exec(`INSERT INTO mail_domain (name, dkim, send_only, filter, derived) VALUES (?1, ?2, ?3, ?4, 1)

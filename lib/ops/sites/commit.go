@@ -284,7 +284,7 @@ func (e *Editor) openSessions(ctx context.Context, ch *Change, before map[string
 	}
 	for _, p := range setup.Policies {
 		if (p.Check.Kind == health.HTTP || p.Check.Kind == health.HTTPS) && p.Persistence == 0 && !p.OneServer {
-			warnings = append(warnings, fmt.Sprintf("policy %s will log visitors out because each server has its own sessions; enable persistence: iwx-lb edit %s --vip %s --persistence 5m", &p, p.Name(), p.VIP))
+			warnings = append(warnings, fmt.Sprintf("policy %s will log visitors out because each server has its own sessions; enable persistence: iwx-lb edit %s --vip %s --persistence 30m", &p, p.Name(), p.VIP))
 		}
 	}
 	return warnings, nil

@@ -4,7 +4,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/lb"
@@ -65,51 +64,46 @@ func (v *addVerb) Run(c *cli.Context, b *balancing) error {
 		return err
 	}
 	v.warnUnusedHTTPFlags(c, added)
-
-	// For new policies with persistence, explain the risk to sessions or mailboxes, unless a flag has decided
-	// about it. The mailboxes of iwx-mail are safe on several servers.
-	domains, err := b.Store.MailDomains(c)
-	if err != nil {
-		return err
-	}
-	for _, advice := range []struct {
-		group string
-		kinds []health.Kind
-		text  string
-		hint  string // before the command with the flag
-		flag  string
-	}{
-		{"web", []health.Kind{health.HTTP, health.HTTPS},
-			"visitors stay on one server for 5 minutes, because sessions may not be shared: see SESSIONS in iwx-balancing(7)", "if sessions are shared", "--persistence 0"},
-		{"mail", []health.Kind{health.POP3, health.POP3S, health.IMAP, health.IMAPS},
-			"a mailbox that iwx-mail does not manage can be corrupted if two servers modify it; see MAIL in iwx-balancing(7)", "to use one server at a time", "--one-server on"},
-	} {
-		var names []string
-		for _, p := range added {
-			if slices.Contains(advice.kinds, p.Check.Kind) && p.Persistence > 0 && !slices.Contains(names, p.Name()) {
-				names = append(names, p.Name())
-			}
-		}
-		if names == nil || v.hasSessionFlag() || advice.group == "mail" && len(domains) > 0 {
-			continue
-		}
-		if slices.Contains(v.Services, advice.group) {
-			names = []string{advice.group}
-		}
-		if v.VIP != "" {
-			names = append(names, "--vip", v.VIP)
-		}
-		c.Notef("%s", advice.text)
-		c.Hint(advice.hint + ": iwx-lb edit " + strings.Join(names, " ") + " " + advice.flag)
-	}
+	v.explainDefaults(c, added)
 	v.warnPersistence(c, added)
 	b.warnSplitClients(c, added)
 	b.warnIdle(c)
 	return nil
 }
 
-// visit is how long a visitor stays with one server if the others may not have his session.
-const visit = 5 * time.Minute
+// explainDefaults says which of the new policies limit the choice of servers although no flag has asked for it, and how
+// to lift that limit.
+func (v *addVerb) explainDefaults(c *cli.Context, added []lb.Policy) {
+	var persistent, single []string
+	for _, p := range added {
+		if p.Check.Kind.Web() && p.Persistence > 0 && !v.hasSessionFlag() {
+			persistent = lists.AppendNew(persistent, p.Name())
+		}
+		if p.OneServerByDefault && len(p.Only) != 1 {
+			single = lists.AppendNew(single, p.Name())
+		}
+	}
+	if persistent != nil {
+		if slices.Contains(v.Services, "web") {
+			persistent = []string{"web"}
+		}
+		c.Notef("visitors stay on one server, because sessions may not be shared: see SESSIONS in iwx-balancing(7)")
+		c.Hint("if sessions are shared: " + v.editCommand(persistent) + " --persistence 0")
+	}
+	if single != nil {
+		c.Notef("mail clients use one server at a time, because two can corrupt a mailbox: see MAIL in iwx-balancing(7)")
+		c.Hint("if your mail servers prevent that: " + v.editCommand(single) + " --one-server off")
+	}
+}
+
+// editCommand returns the command that changes these services at the verb's virtual IP, without its flags.
+func (v *addVerb) editCommand(services []string) string {
+	command := "iwx-lb edit " + strings.Join(services, " ")
+	if v.VIP != "" {
+		command += " --vip " + v.VIP
+	}
+	return command
+}
 
 // hasSessionFlag reports whether a flag decides which server gets the sessions of a client.
 func (v *addVerb) hasSessionFlag() bool {
@@ -169,8 +163,14 @@ func (v *addVerb) policies(c *cli.Context, b *balancing) ([]lb.Policy, error) {
 				return nil, err
 			}
 
-			if s.Kind == health.HTTP || s.Kind == health.HTTPS {
-				v.webDefaults(&p, b.Setup.Policy(p.Key()), shared, host.FamilyOf(b.Root))
+			existing := b.Setup.Policy(p.Key())
+			switch s.Kind {
+			case health.HTTP, health.HTTPS:
+				v.webDefaults(&p, existing, shared, host.FamilyOf(b.Root))
+			case health.POP3, health.POP3S, health.IMAP, health.IMAPS:
+				v.mailboxDefaults(&p, existing, len(domains) > 0)
+			case health.TCP:
+				v.portDefaults(&p, existing, len(domains) > 0)
 			}
 			list = append(list, p)
 		}
@@ -214,7 +214,7 @@ func (v *addVerb) webDefaults(p, existing *lb.Policy, sharedSessions bool, famil
 	case existing != nil:
 		p.Persistence = existing.Persistence
 	case !sharedSessions:
-		p.Persistence = visit
+		p.Persistence = lb.WebPersistence
 	}
 
 	// Until there are sites, the check gets the distribution's welcome page. Accept its status too.
@@ -225,5 +225,29 @@ func (v *addVerb) webDefaults(p, existing *lb.Policy, sharedSessions bool, famil
 		check.Status = existing.Check.Status
 	default:
 		check.Status = health.GoodStatuses + "," + welcome
+	}
+}
+
+// mailboxDefaults makes a POP3 or IMAP policy use one server at a time, unless a flag decides or iwx-mail serves the
+// mailboxes. existing is as for webDefaults.
+func (v *addVerb) mailboxDefaults(p, existing *lb.Policy, hostsMail bool) {
+	switch {
+	case existing != nil && (v.OneServer == "" || p.OneServer == existing.OneServer):
+		p.OneServer, p.OneServerByDefault = existing.OneServer, existing.OneServerByDefault
+	case v.OneServer == "" && !hostsMail:
+		p.OneServer, p.OneServerByDefault = true, true
+	}
+}
+
+// portDefaults sets the fallback of a policy for a port without a name, if no flag has. A manager that is not a member
+// may run something else on that port, so it does not stand in. existing is as for webDefaults.
+func (v *addVerb) portDefaults(p, existing *lb.Policy, hostsMail bool) {
+	servedByManager := p.HasMember(lb.ManagerID) || hostsMail && p.Port == lb.ManageSieve().Port
+	switch {
+	case v.Fallback != "":
+	case existing != nil:
+		p.Fallback = existing.Fallback
+	case !servedByManager:
+		p.Fallback = lb.ToNone
 	}
 }

@@ -86,6 +86,9 @@ func (f *policyFlags) apply(b *balancing, p *lb.Policy) error {
 	if err := setSwitch(&p.OneServer, "one server", f.OneServer); err != nil {
 		return err
 	}
+	if f.OneServer != "" {
+		p.OneServerByDefault = false
+	}
 
 	check := &p.Check
 	check.Level = cmp.Or(health.Level(f.CheckLevel), check.Level)
