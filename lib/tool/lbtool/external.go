@@ -39,7 +39,7 @@ func (v *externalVerb) Run(c *cli.Context, b *balancing) error {
 		if len(b.Config.LB.Allowed()) == 0 {
 			c.Notef("hint: only the manager can connect to that port; set [lb] endpoint_allow in %s, then run systemctl reload iwx-queued", b.Paths.Config)
 		}
-		c.Notef("hint: to configure the balancer: iwx-lb export --endpoint --format haproxy")
+		c.Notef("hint: to configure the balancer: iwx-lb export --format haproxy")
 	} else {
 		c.Notef("external balancing is off: iwx is balancing %s again, and the health endpoints are closed",
 			human.Count(len(b.Setup.Policies), "service", "services"))

@@ -57,9 +57,9 @@ func Tool() cli.Tool {
 				iwx-lb vip add 10.0.0.100 --publish off`,
 			"vip edit": `iwx-lb vip edit 10.0.0.100 --publish on`,
 			"external": `iwx-lb external on
-				iwx-lb export --endpoint --format haproxy >haproxy.cfg
+				iwx-lb export --format haproxy >haproxy.cfg
 				iwx-lb external off`,
-			"export": `iwx-lb export --format haproxy --endpoint >haproxy.cfg
+			"export": `iwx-lb export --format haproxy >haproxy.cfg
 				iwx-lb export --format keepalived >keepalived.conf`,
 		},
 	}
