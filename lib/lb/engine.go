@@ -21,7 +21,7 @@ type Engine interface {
 	Apply(ctx context.Context, ops []Operation) error
 	// Sessions returns the connections of every real server that iwx has set up.
 	Sessions(ctx context.Context) ([]Sessions, error)
-	// End ends the connections to a real server that does not answer any more, so that
+	// End ends the connections to a real server that has failed, so that
 	// clients connect again.
 	End(ctx context.Context, dead netip.AddrPort) error
 }

@@ -23,6 +23,7 @@ const (
 	observeEvery = 3 * time.Second        // between two reads of what the engine has
 	risingEvery  = 500 * time.Millisecond // between two passes during a slow start
 	engineLimit  = 15 * time.Second       // for everything that a pass does
+	failingGrace = 30 * time.Second       // until a web server that has failed loses the connections that it still has
 )
 
 // Reconciler keeps the engine at what is desired: at once when something changes, and
@@ -44,10 +45,11 @@ type Reconciler struct {
 	actual   Table      // what it has, as far as is known; nil: to be observed
 	observed time.Time  // when actual was read
 	emptied  map[string]bool
-	ended    map[netip.AddrPort]bool // dead servers whose connections were ended
-	rising   bool                    // a slow start is under way
-	err      error                   // of the last pass
-	tries    wait.Backoff            // passes that failed
+	ended    map[netip.AddrPort]bool      // dead servers whose connections were ended
+	failing  map[netip.AddrPort]time.Time // since when web servers have been out of their pools for a fault
+	rising   bool                         // a slow start is under way
+	err      error                        // of the last pass
+	tries    wait.Backoff                 // passes that failed
 }
 
 // NewReconciler returns a reconciler for the engines, by name. view returns the present
@@ -163,7 +165,7 @@ func (r *Reconciler) converge(ctx context.Context, woken bool) error {
 		return errors.Join(unrouted, err)
 	}
 
-	err := errors.Join(unrouted, r.endConnections(ctx, engine, desired, reports))
+	err := errors.Join(unrouted, r.endConnections(ctx, engine, &view, desired, reports))
 	if !observe {
 		return err
 	}
@@ -238,8 +240,8 @@ func (r *Reconciler) recordApplied(ops []Operation) {
 
 // endConnections ends the connections to dead servers that were taken out: clients would
 // wait for an answer that does not come. A server that gives wrong answers may still serve
-// the connections that it has.
-func (r *Reconciler) endConnections(ctx context.Context, engine Engine, desired Table, reports []ServiceReport) error {
+// the connections that it has, so only a web server loses them, after failingGrace.
+func (r *Reconciler) endConnections(ctx context.Context, engine Engine, view *View, desired Table, reports []ServiceReport) error {
 	// A server is dead if it refuses connections or does not answer, and no service still uses it.
 	dead := map[netip.AddrPort]bool{}
 	for i := range reports {
@@ -256,6 +258,17 @@ func (r *Reconciler) endConnections(ctx context.Context, engine Engine, desired 
 			delete(dead, addr)
 		}
 	}
+
+	// A CDN keeps its connections open, and would get errors on them for as long as the server fails.
+	failing := map[netip.AddrPort]time.Time{}
+	for addr := range view.failingWebServers(desired, reports) {
+		failing[addr] = cmp.Or(r.failing[addr], view.Now)
+		if view.Now.Sub(failing[addr]) >= failingGrace {
+			dead[addr] = true
+		}
+	}
+	r.failing = failing
+
 	// End the connections once for each outage: forget the servers that are back.
 	maps.DeleteFunc(r.ended, func(addr netip.AddrPort, _ bool) bool { return !dead[addr] })
 	var faults []error
@@ -270,6 +283,41 @@ func (r *Reconciler) endConnections(ctx context.Context, engine Engine, desired 
 		r.ended[addr] = true
 	}
 	return errors.Join(faults...)
+}
+
+// failingWebServers returns the addresses of the web servers that get no new connections because of a fault. It leaves
+// out those that are drained, and those that another virtual service still uses.
+func (v *View) failingWebServers(desired Table, reports []ServiceReport) map[netip.AddrPort]bool {
+	servers := lists.ByKey(v.Servers, func(s Server) string { return s.ID })
+	failing := map[netip.AddrPort]bool{}
+	var inUse []netip.AddrPort
+	for i := range reports {
+		p := &reports[i].Policy
+		for _, m := range reports[i].Members {
+			server := servers[m.Server]
+			hasFault := m.Verdict.State == health.Down || server.Unfit != "" || server.Broken[p.Service] != "" ||
+				server.SelfTest[p.Service].Evict
+			isDrained := m.Draining || p.Weight(m.Server) == 0
+			if !p.Check.Kind.Web() || !hasFault || isDrained {
+				inUse = append(inUse, m.addrs()...)
+				continue
+			}
+			for _, addr := range m.addrs() {
+				failing[addr] = true
+			}
+		}
+	}
+	for _, addr := range inUse {
+		delete(failing, addr)
+	}
+	for _, virtual := range desired {
+		for addr, real := range virtual.Servers {
+			if real.Weight > 0 {
+				delete(failing, addr)
+			}
+		}
+	}
+	return failing
 }
 
 // Report returns the present state of balancing, with what the engine has and its

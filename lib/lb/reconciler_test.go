@@ -200,6 +200,54 @@ func TestReconcilerFollowsVerdictsAtOnce(t *testing.T) {
 	})
 }
 
+// A web server that keeps failing loses the connections that clients keep open, unless it is drained or still needed.
+func TestReconcilerEndsKeptConnections(t *testing.T) {
+	failed := health.Verdict{State: health.Down, Last: health.Result{Outcome: health.Failed}}
+	for name, test := range map[string]struct {
+		change func(*View)
+		ends   bool
+	}{
+		"failed check":   {verdict(1, failed), true},
+		"broken storage": {func(v *View) { v.Servers[1].Unfit = "/srv/iwx hangs" }, true},
+		"broken PHP":     {func(v *View) { v.Servers[1].Broken = map[string]string{"http": "iwx-sited does not run"} }, true},
+		"self-test":      {func(v *View) { v.Servers[1].SelfTest = map[string]Block{"http": {"no share", true}} }, true},
+		"outdated":       {func(v *View) { v.Servers[1].Outdated = "it is halted" }, false},
+		"no member":      {func(v *View) { v.Setup.Policies[0].Only = []string{ManagerID} }, false},
+		"drained": {func(v *View) {
+			v.Setup.Drains = []Drain{{Server: "id1"}}
+			verdict(1, failed)(v)
+		}, false},
+		"all fail": {func(v *View) {
+			verdict(0, failed)(v)
+			verdict(1, failed)(v)
+		}, false},
+		"not a web server": {func(v *View) {
+			v.Setup.Policies[0].Check.Kind = health.IMAP
+			verdict(1, failed)(v)
+		}, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, scene(1).tell("uu"))
+			endedAfter := func(pause time.Duration) (ended []string) {
+				time.Sleep(pause)
+				r.engine.set(func() { ended = slices.Clone(r.engine.ended) })
+				return ended
+			}
+			r.change(test.change)
+			if ended := endedAfter(failingGrace - time.Second); ended != nil {
+				t.Errorf("%s: ended %v too early", name, ended)
+			}
+			var want []string
+			if test.ends {
+				want = []string{"10.0.0.2:80"}
+			}
+			if ended := endedAfter(time.Minute); !slices.Equal(ended, want) {
+				t.Errorf("%s: ended %v, want %v", name, ended, want)
+			}
+		})
+	}
+}
+
 func TestReconcilerDoesNothingWithoutCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, scene(2).tell("uuu"))
