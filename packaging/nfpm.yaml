@@ -43,7 +43,7 @@ overrides:
     depends:
       - default-systemd-sysusers | systemd-sysusers
       - default-systemd-tmpfiles | systemd-tmpfiles
-    recommends: [cron | cron-daemon, default-dbus-system-bus | dbus-system-bus, nfs-common, openssl]
+    recommends: [cron | cron-daemon, default-dbus-system-bus | dbus-system-bus, nfs-common, nftables, openssl]
     suggests: [nfs-kernel-server, corosync, haproxy, restic, rsync]
     scripts:
       preinstall: scripts/deb/preinst
@@ -52,7 +52,7 @@ overrides:
       postremove: scripts/deb/postrm
   rpm:
     depends: [systemd]
-    recommends: [cronie, nfs-utils, openssl]
+    recommends: [cronie, nfs-utils, nftables, openssl]
     suggests: [haproxy, ipvsadm, selinux-policy-targeted] # the policy comes before the module for it
     scripts:
       preinstall: scripts/rpm/pre

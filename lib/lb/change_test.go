@@ -3,6 +3,7 @@ package lb
 import (
 	"net/netip"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -185,7 +186,7 @@ func TestUseEngine(t *testing.T) {
 	}
 }
 
-func TestSplitsClients(t *testing.T) {
+func TestNeedsCommonPool(t *testing.T) {
 	for name, edit := range map[string]func(*Setup){
 		"ipvs":           func(*Setup) {},
 		"haproxy":        func(s *Setup) { s.Engine = "haproxy" },
@@ -197,8 +198,36 @@ func TestSplitsClients(t *testing.T) {
 			s.Policies = append(s.Policies, Policy{VIP: netip.MustParseAddr("192.0.2.10"), Port: port, Persistence: time.Minute})
 		}
 		edit(&s)
-		if got := s.SplitsClients(s.Policies[0]); got != (name == "ipvs") {
+		if got := s.NeedsCommonPool(s.Policies[0]); got != (name == "ipvs") {
 			t.Errorf("%s: %v", name, got)
+		}
+	}
+}
+
+// With IPVS, HTTP and HTTPS have one pool only while that leaves each of them enough servers.
+func TestCommonPoolNeedsServersOfBothPorts(t *testing.T) {
+	for _, test := range []struct {
+		plain, secure string // see View.tell
+		common        bool
+	}{
+		{"uuu", "uuu", true},
+		{"uuu", "uuh", true},
+		{"uh", "uu", true},
+		{"uuu", "uhh", false},
+		{"uu", "hh", false}, // The manager is only the fallback of HTTPS.
+		{"hh", "uu", false},
+		{"uh", "hu", false},
+	} {
+		v := scene(len(test.plain) - 1).tell(test.plain)
+		https, _ := Lookup("https")
+		v.Setup.Policies = slices.Insert(v.Setup.Policies, 0, NewPolicy(https, vip).WithDefaults())
+		v.tell(test.secure)
+		v.Setup.Policies[0].Persistence, v.Setup.Policies[1].Persistence = WebPersistence, WebPersistence
+		table, _ := v.Desired()
+		for key, virtual := range table {
+			if virtual.Clients.IsValid() != test.common {
+				t.Errorf("%s and %s: the clients of %s are in %s", test.plain, test.secure, key, virtual.Clients)
+			}
 		}
 	}
 }

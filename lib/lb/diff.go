@@ -51,8 +51,8 @@ func Diff(desired, actual Table) []Operation {
 		}
 		values := want
 		values.Servers = nil
-		sameHTTP := want.HTTP == present.HTTP && want.Clients == present.Clients || want.Forwarding != Proxy // only a proxy reads HTTP
-		if !sameHTTP || want.Scheduler != present.Scheduler || want.Persistence != present.Persistence ||
+		sameHTTP := want.HTTP == present.HTTP || want.Forwarding != Proxy // only a proxy reads HTTP
+		if !sameHTTP || want.Clients != present.Clients || want.Scheduler != present.Scheduler || want.Persistence != present.Persistence ||
 			want.Forwarding != present.Forwarding || want.Proxy != present.Proxy || want.SidePort != present.SidePort {
 			ops = append(ops, Operation{Verb: EditService, Key: key, Virtual: values})
 		}

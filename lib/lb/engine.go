@@ -123,7 +123,7 @@ type Virtual struct {
 	Proxy       bool                    `json:"proxy,omitempty"`     // the real servers expect the PROXY protocol, v2
 	HTTP        bool                    `json:"http,omitempty"`      // clients speak HTTP without TLS: an engine that is a proxy adds X-Forwarded-For
 	SidePort    uint16                  `json:"side_port,omitempty"` // not 0: a proxy listens there, and the kernel diverts the clients to it
-	Clients     netip.AddrPort          `json:"clients,omitzero"`    // see Setup.SharedClients; only a proxy can share them
+	Clients     netip.AddrPort          `json:"clients,omitzero"`    // see Setup.SharedClients
 	Servers     map[netip.AddrPort]Real `json:"-"`
 	Unknown     bool                    `json:"-"` // the engine balances it, but cannot tell how; Diff replaces or deletes it
 }

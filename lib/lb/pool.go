@@ -72,6 +72,7 @@ func (v *View) Desired() (Table, []ServiceReport) {
 			reports[i].Members[j] = r
 		}
 	}
+	v.Setup.limitCommonPools(table, reports)
 	return table, reports
 }
 

@@ -76,10 +76,56 @@ func (s *Setup) SharedClients(p *Policy) netip.AddrPort {
 	return secure.Key()
 }
 
-// SplitsClients reports whether a client should keep one server for HTTP and HTTPS, but the engine cannot ensure it.
-// IPVS would need one pool for both ports, without their separate checks, weights and drains.
-func (s *Setup) SplitsClients(p Policy) bool {
+// NeedsCommonPool reports whether IPVS should keep a policy's clients on one server for HTTP and HTTPS. It remembers
+// clients for each pool, so that takes one pool for both ports.
+func (s *Setup) NeedsCommonPool(p Policy) bool {
 	return s.Engine == "ipvs" && !s.External && len(p.Only) != 1 && s.SharedClients(&p).IsValid()
+}
+
+// limitCommonPools clears Virtual.Clients where IPVS cannot use one pool for HTTP and HTTPS now. That pool has only the
+// servers that serve both, so a port that works on few servers, or on none, must not take the others from the second port.
+func (s *Setup) limitCommonPools(table Table, reports []ServiceReport) {
+	if s.Engine != "ipvs" {
+		return
+	}
+	for _, report := range reports {
+		p := report.Policy
+		if !table[p.Key()].Clients.IsValid() {
+			continue
+		}
+		keys := WebKeys(p.VIP)
+		plain, secure := table[keys[0]], table[keys[1]]
+		forwardsAlike := p.ServerPort == p.Port && plain.Forwarding == secure.Forwarding
+		if s.NeedsCommonPool(p) && forwardsAlike && report.InForce == "" && halfServeBoth(plain, secure) {
+			continue
+		}
+		plain.Clients, secure.Clients = netip.AddrPort{}, netip.AddrPort{}
+		table[keys[0]], table[keys[1]] = plain, secure
+	}
+}
+
+// WebKeys returns the virtual services of HTTP and HTTPS at a virtual IP.
+func WebKeys(vip netip.Addr) [2]netip.AddrPort {
+	return [2]netip.AddrPort{netip.AddrPortFrom(vip, 80), netip.AddrPortFrom(vip, 443)}
+}
+
+// halfServeBoth reports whether at least half of the servers that get new connections of either service get both.
+func halfServeBoth(a, b Virtual) bool {
+	services := map[netip.Addr]int{}
+	for _, virtual := range []Virtual{a, b} {
+		for addr, real := range virtual.Servers {
+			if real.Weight > 0 {
+				services[addr.Addr()]++
+			}
+		}
+	}
+	both := 0
+	for _, count := range services {
+		if count == 2 {
+			both++
+		}
+	}
+	return both > 0 && 2*both >= len(services)
 }
 
 // ServerIDs hands out HAProxy's IDs for the servers of one pool. An ID decides which sites a server gets, and identifies

@@ -24,6 +24,7 @@ const (
 	Internal Table = "iwx-firewall" // closes the internal ports
 	Diverted Table = "iwx-haproxy"  // sends visitors to HAProxy
 	Direct   Table = "iwx-direct"   // gets direct routing through ufw and firewalld
+	Marked   Table = "iwx-ipvs"     // sends HTTP and HTTPS to their common pool in IPVS
 	Banned   Table = "iwx-bans"     // blocks visitors
 )
 
@@ -70,7 +71,7 @@ func DeleteTables(ctx context.Context) {
 
 // DeleteBalancerTables deletes the tables that belong to load balancing, as far as it can.
 func DeleteBalancerTables(ctx context.Context) {
-	_, _ = Diverted.Put(ctx, ""), Direct.Put(ctx, "")
+	_, _, _ = Diverted.Put(ctx, ""), Direct.Put(ctx, ""), Marked.Put(ctx, "")
 }
 
 // Chain returns a base chain that accepts what its rules, one per line, do not drop.
@@ -91,3 +92,9 @@ func To(at netip.AddrPort) string {
 
 // Opening matches the first packet of a TCP connection.
 const Opening = "tcp flags & (syn | ack) == syn"
+
+// Installed reports whether this server has nft, without which Put fails.
+func Installed() bool {
+	_, err := exec.LookPath("nft")
+	return err == nil
+}

@@ -2,7 +2,7 @@
 //
 // It configures virtual services and real servers, and the kernel's settings for them. The
 // virtual addresses, and the ARP settings that direct routing needs, belong to other
-// packages. It reads and changes only TCP services on iwx's virtual addresses. The
+// packages. It reads and changes only TCP services on iwx's virtual addresses, and their common pools. The
 // configuration stays when the program ends, and Observe finds it again.
 package ipvs
 
@@ -16,6 +16,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -24,6 +25,7 @@ import (
 	"github.com/cloudflare/ipvs/netmask"
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/converge/firewall"
 	"iwx/lib/lb"
 	"iwx/lib/sys/fault"
 )
@@ -35,6 +37,8 @@ type Engine struct {
 	dial     func() (kernel.Client, error)
 	settings string // directory of the kernel's settings for IPVS
 	table    string // the kernel's list of connections
+	rules    ruleset
+	canMark  func() bool // whether rules can be changed
 
 	mu     sync.Mutex
 	ours   map[netip.Addr]bool              // virtual addresses that are ours, or were
@@ -53,6 +57,8 @@ func New(vips func(context.Context) ([]netip.Addr, error)) *Engine {
 		dial:     kernel.New,
 		settings: "/proc/sys/net/ipv4/vs",
 		table:    "/proc/net/ip_vs_conn",
+		rules:    firewall.Marked,
+		canMark:  firewall.Installed,
 		ours:     map[netip.Addr]bool{},
 		method:   map[netip.AddrPort]lb.Forwarding{},
 		left:     map[netip.AddrPort][]connection{},
@@ -94,7 +100,14 @@ func (e *Engine) use(f func(kernel.Client) error) error {
 // is set again. Without a real server, it is the value that this Engine has set last.
 func (e *Engine) Observe(ctx context.Context) (lb.Table, error) {
 	table := lb.Table{}
+	var shared []netip.Addr
 	err := e.each(ctx, func(key netip.AddrPort, s kernel.Service, servers []kernel.DestinationExtended) {
+		if key.Port() == commonPort {
+			if takesClients(servers) {
+				shared = append(shared, key.Addr())
+			}
+			return
+		}
 		v := lb.Virtual{Scheduler: s.Scheduler, Servers: make(map[netip.AddrPort]lb.Real, len(servers))}
 		if s.Flags&kernel.ServicePersistent != 0 {
 			v.Persistence = time.Duration(s.Timeout) * time.Second
@@ -120,22 +133,38 @@ func (e *Engine) Observe(ctx context.Context) (lb.Table, error) {
 		}
 		table[key] = v
 	})
+	e.reportCommonPools(table, shared)
 	return table, err
 }
 
 // Sessions counts the connections of each real server: Active and Other are ipvsadm's
-// ActiveConn and InActConn.
+// ActiveConn and InActConn. The kernel does not count by port in a common pool, so its connections count for both ports.
 func (e *Engine) Sessions(ctx context.Context) (list []lb.Sessions, err error) {
+	common := map[[2]netip.Addr]lb.Sessions{} // by virtual IP and server
 	err = e.each(ctx, func(key netip.AddrPort, _ kernel.Service, servers []kernel.DestinationExtended) {
 		for _, d := range servers {
 			addr := netip.AddrPortFrom(d.Address, d.Port)
-			list = append(list, lb.Sessions{Key: key, Addr: addr, Active: int(d.ActiveConnections), Other: int(d.InactiveConnections), Total: d.Stats64.Connections})
+			count := lb.Sessions{Key: key, Addr: addr, Active: int(d.ActiveConnections), Other: int(d.InactiveConnections), Total: d.Stats64.Connections}
+			if key.Port() == commonPort {
+				common[[2]netip.Addr{key.Addr(), d.Address}] = count
+				continue
+			}
+			list = append(list, count)
 		}
 	})
+	for i := range list {
+		count := &list[i]
+		if keys := lb.WebKeys(count.Key.Addr()); slices.Contains(keys[:], count.Key) {
+			more := common[[2]netip.Addr{count.Key.Addr(), count.Addr.Addr()}]
+			count.Active += more.Active
+			count.Other += more.Other
+			count.Total += more.Total
+		}
+	}
 	return list, err
 }
 
-// each calls f for every virtual service of iwx, with its real servers.
+// each calls f for every virtual service of iwx, with its real servers. The key of a common pool has commonPort.
 func (e *Engine) each(ctx context.Context, f func(netip.AddrPort, kernel.Service, []kernel.DestinationExtended)) error {
 	vips, err := e.vips(ctx)
 	if err != nil {
@@ -147,6 +176,10 @@ func (e *Engine) each(ctx context.Context, f func(netip.AddrPort, kernel.Service
 	}
 	ours := maps.Clone(e.ours) // also former addresses, whose services are still to be removed
 	e.mu.Unlock()
+	marks := map[uint32]netip.Addr{}
+	for vip := range ours {
+		marks[markOf(vip)] = vip
+	}
 
 	return e.use(func(k kernel.Client) error {
 		services, err := k.Services()
@@ -154,10 +187,12 @@ func (e *Engine) each(ctx context.Context, f func(netip.AddrPort, kernel.Service
 			return fmt.Errorf("list the virtual services: %w", err)
 		}
 		for _, s := range services {
-			if s.Protocol != kernel.TCP || s.FWMark != 0 || !ours[s.Address] {
+			key := netip.AddrPortFrom(s.Address, s.Port)
+			if vip, isCommon := marks[s.FWMark]; isCommon {
+				key = netip.AddrPortFrom(vip, commonPort)
+			} else if s.Protocol != kernel.TCP || s.FWMark != 0 || !ours[s.Address] {
 				continue
 			}
-			key := netip.AddrPortFrom(s.Address, s.Port)
 			servers, err := k.Destinations(s.Service)
 			if err != nil && !errors.Is(err, os.ErrNotExist) {
 				return fmt.Errorf("list the real servers of %s: %w", key, err)
@@ -201,6 +236,8 @@ func (e *Engine) Apply(ctx context.Context, ops []lb.Operation) error {
 		}
 		return nil
 	})
+	// The common pools follow whatever has changed, even if an operation has failed.
+	poolErr := e.updateCommonPools(ctx, ops)
 	if err != nil {
 		return err
 	}
@@ -219,7 +256,7 @@ func (e *Engine) Apply(ctx context.Context, ops []lb.Operation) error {
 			return fault.Hint(err, "sysctl -w net.ipv4.vs.%s=%s", s.Name, s.Value)
 		}
 	}
-	return nil
+	return poolErr
 }
 
 // saveConnections keeps, for End, the connections to the real servers that the operations
@@ -227,22 +264,28 @@ func (e *Engine) Apply(ctx context.Context, ops []lb.Operation) error {
 // so that they take no more connections. It ignores errors, because the deletion and End
 // report them.
 func (e *Engine) saveConnections(k kernel.Client, ops []lb.Operation) {
-	deleted := map[netip.AddrPort][]connection{}
+	var deleted []netip.AddrPort
 	for _, op := range ops {
 		if op.Verb == lb.DeleteServer {
 			op.Verb, op.Real.Weight = lb.EditServer, 0
 			_ = e.do(k, op)
-			deleted[op.Addr] = nil
+			deleted = append(deleted, op.Addr)
 		}
 	}
+	e.saveOpen(deleted)
+}
+
+// saveOpen keeps the open connections of these real servers for End. If one has none, what was kept before stays.
+func (e *Engine) saveOpen(servers []netip.AddrPort) {
+	open := map[netip.AddrPort][]connection{}
 	_ = readTable(e.table, func(c connection) {
-		if list, is := deleted[c.server]; is && c.isOpen() {
-			deleted[c.server] = append(list, c)
+		if c.isOpen() && slices.Contains(servers, c.server) {
+			open[c.server] = append(open[c.server], c)
 		}
 	})
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	maps.Copy(e.left, deleted)
+	maps.Copy(e.left, open)
 }
 
 // do carries out one operation in the kernel. Adding what exists updates it, and deleting what is missing

@@ -26,6 +26,14 @@ type table struct {
 	dests    map[netip.AddrPort]map[netip.AddrPort]kernel.DestinationExtended
 	foreign  []kernel.Service // services by mark or for UDP, which have other keys
 	limits   kernel.Config
+	chains   string // of the table in nftables
+}
+
+func (t *table) Has(chains string) bool { return t.chains == chains }
+
+func (t *table) Put(_ context.Context, chains string) error {
+	t.chains = chains
+	return nil
 }
 
 func newTable() *table {
@@ -46,6 +54,7 @@ func (t *table) engine(test *testing.T, vips ...string) *Engine {
 		}
 		return t, nil
 	}
+	e.rules, e.canMark = t, func() bool { return true }
 	e.settings, e.table = test.TempDir(), filepath.Join(test.TempDir(), "ip_vs_conn")
 	for _, s := range Settings() {
 		if err := os.WriteFile(filepath.Join(e.settings, s.Name), []byte("0\n"), 0o600); err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/converge/firewall"
 	"iwx/lib/lb"
 	"iwx/lib/lb/haproxy"
 	"iwx/lib/lb/health"
@@ -132,9 +133,9 @@ func (f *policyFlags) warnPersistence(c *cli.Context, policies []lb.Policy) {
 
 // warnSplitClients warns if the persistence of one of the policies does not cover both HTTP and HTTPS.
 func (b *balancing) warnSplitClients(c *cli.Context, policies []lb.Policy) {
-	if slices.ContainsFunc(policies, b.Setup.SplitsClients) {
-		c.Warnf("with ipvs, persistence is per port, so a visitor may get different servers for HTTP and HTTPS")
-		c.Hint("if sessions span both: iwx-lb engine haproxy")
+	if slices.ContainsFunc(policies, b.Setup.NeedsCommonPool) && !firewall.Installed() {
+		c.Warnf("without nftables, ipvs may give a visitor different servers for HTTP and HTTPS")
+		c.Hint("iwx-cluster-setup install nftables")
 	}
 }
 
