@@ -190,7 +190,7 @@ later:
 install: build
 	install -d '$(DESTDIR)'$(SBINDIR) '$(DESTDIR)'$(LIBEXECDIR) '$(DESTDIR)'$(UNITDIR)
 	install -m 755 $(addprefix $(BIN)/,$(TOOLS)) '$(DESTDIR)'$(SBINDIR)
-	install -m 755 $(BIN)/iwx-acme $(BIN)/iwx-api $(BIN)/iwx-attempt $(BIN)/iwx-job $(BIN)/iwx-sited '$(DESTDIR)'$(LIBEXECDIR)
+	install -m 755 $(BIN)/iwx-acme $(BIN)/iwx-api $(BIN)/iwx-attempt $(BIN)/iwx-job $(BIN)/iwx-relay $(BIN)/iwx-sited '$(DESTDIR)'$(LIBEXECDIR)
 	./packaging/manual '$(DESTDIR)'$(MANDIR)
 	install -d '$(DESTDIR)'/usr/share/bash-completion/completions '$(DESTDIR)'$(ZSHDIR) '$(DESTDIR)'/usr/share/fish/vendor_completions.d
 	install -m 644 completions/_iwx '$(DESTDIR)'$(ZSHDIR)

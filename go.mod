@@ -20,6 +20,7 @@ require (
 	github.com/mdlayher/netlink v1.11.2
 	github.com/miekg/dns v1.1.74
 	github.com/olekukonko/tablewriter v1.1.0 // later ones allocate 660 KB whenever a tool starts
+	github.com/pires/go-proxyproto v0.15.0 // later ones need Go 1.26.9
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/common v0.75.0
 	github.com/rogpeppe/go-internal v1.16.0

@@ -374,3 +374,6 @@ type Registration struct {
 
 	Network *host.Network // from its facts; nil if it has an earlier version
 }
+
+// HasRelay reports whether the node's version of iwx has the relay for client addresses.
+func (n *Registration) HasRelay() bool { return n.Network != nil && n.Network.Relay }

@@ -82,7 +82,7 @@ type Status struct {
 	SilentWeb  site.SilentWeb   `json:"silent_web,omitzero"`   // its web server, while that does not answer
 
 	Services    []FailedService   `json:"services,omitempty"`     // those that it relies on and that are down
-	BlockFaults []site.BlockFault `json:"block_faults,omitempty"` // its virtual hosts that behave differently behind the balancer
+	BlockFaults []site.BlockFault `json:"block_faults,omitempty"` // its virtual hosts that the balancer's visitors cannot reach
 
 	Cache site.CacheCounts `json:"cache,omitzero"` // since its page cache started
 

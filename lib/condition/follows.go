@@ -102,6 +102,7 @@ var causes = []struct {
 	{cause: service("named"), here: []Pattern{profile("dns"), {Kind: KindZones}, {Kind: KindDNSSEC}}},
 	{cause: onManager(service("named")), anywhere: []Pattern{profile("dns")}},
 	{cause: service("corosync"), here: []Pattern{profile("corosync")}, anywhere: []Pattern{{Kind: KindFailover, States: []string{"not ready"}}}},
+	{cause: service("iwx-relay"), here: []Pattern{profile("relay")}},
 	{cause: service("iwx-health"), here: []Pattern{profile("endpoint")}},
 	{cause: service("iwx-lb", "iwx-haproxy"), here: []Pattern{{Kind: KindEngine}}},
 	{cause: service("iwx-backup.timer"), here: []Pattern{{Kind: KindBackup}, {Kind: KindSnapshot}, {Kind: KindVerify}}},

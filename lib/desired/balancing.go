@@ -9,9 +9,11 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/pulse"
+	"iwx/lib/lb/relay"
 	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // hasPolicy reports whether there is such a policy.
@@ -23,14 +25,51 @@ func (c *Cluster) hasPolicy(such func(*lb.Policy) bool) bool {
 // manager needs.
 const KindWatch = "watch"
 
-// Watched returns the content of the watch item in a profile.
-func Watched(doc converge.Document) (w pulse.Watch, err error) {
+// watchSpec is the content of the watch item.
+type watchSpec struct {
+	pulse.Watch
+	Arrivals []netip.AddrPort `json:"arrivals,omitempty"` // see Cluster.Arrivals; only for a node that has the relay
+}
+
+// Watched returns the ports and addresses of the watch item in a profile.
+func Watched(doc converge.Document) (pulse.Watch, error) {
+	var spec watchSpec
 	for _, item := range doc.Items {
 		if item.Kind == KindWatch {
-			return w, item.Decode(&w)
+			err := item.Decode(&spec)
+			return spec.Watch, err
 		}
 	}
-	return w, nil
+	return spec.Watch, nil
+}
+
+// WatchApplier returns the applier of KindWatch. The daemon reads the item itself.
+func WatchApplier() Applier { return Applier{Kind: KindWatch, Applier: Passive[watchSpec]{}} }
+
+// ArrivalsOf returns Cluster.Arrivals from a node's profile.
+func ArrivalsOf(items []converge.Item) []netip.AddrPort {
+	return converge.SpecOf[watchSpec](items, KindWatch).Arrivals
+}
+
+// Arrivals returns the addresses at which the balancer's visitors reach the web server of the server at addr. That selects
+// their virtual host by it.
+func (c *Cluster) Arrivals(id string, addr netip.Addr) (list []netip.AddrPort) {
+	relayed := lb.Ports(c.Relayed(id))
+	for i := range c.Balancing.Policies {
+		p := &c.Balancing.Policies[i]
+		if !p.MayUse(id) || p.ServerPort != 80 && p.ServerPort != 443 {
+			continue
+		}
+		at := cmp.Or(host.OfFamily(c.BalancedAt(addr), p.VIP), addr)
+		switch {
+		case c.Balancing.KeepsVIP(p) && !c.Balancing.External:
+			at = p.VIP
+		case slices.Contains(relayed, p.Port) && p.VIP.Is4() != addr.Is4():
+			at = relay.StandIn(p.VIP.Is4())
+		}
+		list = lists.AppendNew(list, netip.AddrPortFrom(at, p.ServerPort))
+	}
+	return list
 }
 
 // addEndpoint adds the item for a server's health endpoint, which an external balancer asks about
@@ -62,42 +101,6 @@ func (c *Cluster) endpointClients() []netip.Prefix {
 	}
 	slices.SortFunc(list, netip.Prefix.Compare)
 	return slices.Compact(list)
-}
-
-// addRealIP adds an item for each service of a server that is behind a proxy, so that the service learns the
-// addresses of its clients. addr is the server's address.
-func (c *Cluster) addRealIP(profile *items, id string, addr netip.Addr) {
-	var spec siteitem.ClientAddress
-	switch {
-	case c.Balancing.External:
-		spec.Balancers = c.Config.LB.TrustedProxies()
-	case c.Config.LB.ClientAddress:
-		spec.Balancers = c.ownAddresses()
-	}
-	services := c.Balancing.ProxiedServices(id)
-	if n := c.member(id); n == nil || n.Network != nil {
-		web := siteitem.ClientAddress{CDN: conf.Prefixes(c.Config.LB.CDN)}
-		if len(spec.Balancers) > 0 && len(services) > 0 && services[0].Name == "http" {
-			web.Balancers, services = spec.Balancers, services[1:]
-			web.Passthrough = !c.Balancing.External && c.hasPolicy(func(p *lb.Policy) bool { return p.ServerPort == 443 })
-		}
-		if len(web.CDN)+len(web.Balancers) > 0 {
-			profile.add(siteitem.ClientAddressItem("http", web))
-		}
-	}
-	if len(spec.Balancers) == 0 {
-		return
-	}
-	for _, service := range services {
-		spec.Listen = netip.AddrPort{}
-		if port := service.ProxyPort(); port != 0 {
-			if !addr.IsValid() {
-				continue
-			}
-			spec.Listen = netip.AddrPortFrom(addr, port)
-		}
-		profile.add(siteitem.ClientAddressItem(service.Name, spec))
-	}
 }
 
 // addDefaultHost adds the item with which the web server at addr answers health checks, and refuses other requests for

@@ -27,7 +27,6 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/dns/dnsitem"
 	"iwx/lib/lb"
-	"iwx/lib/lb/pulse"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailitem"
@@ -138,6 +137,9 @@ func load(ctx context.Context, s *local.Server, members []cluster.Registration) 
 		c.Outward, c.Source6 = host.Outward(here, c.movable()...), host.SourceTo(host.Internet()[1])
 	}
 	c.InheritsKeys = hostkeys.Inherited(s.Root)
+	if err := c.loadRelays(ctx, s); err != nil {
+		return nil, err
+	}
 	c.Standby, err = s.Store.Standby(ctx)
 	return c, err
 }
@@ -201,6 +203,9 @@ type Cluster struct {
 	FormerManagers []state.FormerManager
 	InheritsKeys   bool // see hostkeys.Inherited
 
+	RelayKey      string   // see relay.Spec
+	AwaitingRelay []string // the IDs of the upgraded servers whose relay has yet to pass a check of HTTP
+
 	Bans         []state.Ban
 	LimitsLogins bool
 }
@@ -224,11 +229,15 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		var profile items
 		profile.add(converge.Make(cluster.KindManager, "address", cluster.ManagerSpec{Addresses: c.Identity.ManagerAddresses(), Name: c.Identity.Name}))
 		c.addFirewall(&profile, n.ID)
+		c.addRelay(&profile, n.ID, n.Address)
 		c.addMounts(&profile, n)
 
 		// The node holds the virtual IPs that reach it by direct routing or through a tunnel, also from an
 		// external balancer, and does not announce them.
-		var watch pulse.Watch
+		var watch watchSpec
+		if n.HasRelay() {
+			watch.Arrivals = c.Arrivals(n.ID, n.Address)
+		}
 		watch.Ports, watch.VIPs = c.Balancing.Watched(n.ID)
 		for _, addr := range watch.VIPs {
 			if !c.Sandboxed {
@@ -263,7 +272,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 			profile.add(converge.Make(alert.Kind, "manager", alert.Spec(c.Config.Alert)))
 		}
 		c.addMail(&profile, n, alerts)
-		c.addRealIP(&profile, n.ID, n.Address)
+		c.addClientAddresses(&profile, n.ID, n.Address)
 		c.addDefaultHost(&profile, n.Address)
 		if n.SelfTests { // An older node stays in the pools without one.
 			c.addSelfTest(&profile, n.ID, n.Address)
@@ -335,6 +344,7 @@ func (c *Cluster) Mirrored() (paths []string) {
 func (c *Cluster) Manager() (converge.Document, error) {
 	var profile items
 	c.addFirewall(&profile, lb.ManagerID)
+	c.addRelay(&profile, lb.ManagerID, c.Identity.Address)
 	c.addManagerStorage(&profile)
 	if c.Standby.Quorum && !c.Sandboxed {
 		// The quorum IP moves to the standby with the manager's role, so it is not in the system's own
@@ -363,7 +373,7 @@ func (c *Cluster) Manager() (converge.Document, error) {
 	c.addLocalhost(&profile)
 	c.addPasswords(&profile)
 	c.addMail(&profile, nil, nil)
-	c.addRealIP(&profile, lb.ManagerID, c.Identity.Address)
+	c.addClientAddresses(&profile, lb.ManagerID, c.Identity.Address)
 	c.addDefaultHost(&profile, c.Identity.Address)
 	c.addSelfTest(&profile, lb.ManagerID, c.Identity.Address)
 	profile.addAll(c.visitorItems())

@@ -16,9 +16,11 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/pulse"
+	"iwx/lib/lb/relay"
 	"iwx/lib/lb/vip"
 	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/conf"
+	"iwx/lib/sys/host"
 )
 
 // shop returns a cluster of n nodes with the default settings.
@@ -45,6 +47,9 @@ func shop(t testing.TB, n int) *desired.Cluster {
 // policy returns an lb.Policy with a documentation address.
 func policy(service string, port uint16, change func(*lb.Policy)) lb.Policy {
 	p := lb.Policy{Service: service, VIP: netip.MustParseAddr("192.0.2.80"), Port: port, ServerPort: port}
+	if known, err := lb.Lookup(service); err == nil {
+		p.Check.Kind = known.Kind
+	}
 	if change != nil {
 		change(&p)
 	}
@@ -78,7 +83,7 @@ func TestWatch(t *testing.T) {
 	if _, vips := c.Balancing.Watched("n0"); len(vips) > 0 {
 		t.Errorf("with haproxy a node is to hold %v", vips)
 	}
-	if ports, vips := c.Balancing.Watched(lb.ManagerID); len(vips) > 0 || len(ports) != 3 {
+	if ports, vips := c.Balancing.Watched(lb.ManagerID); len(vips) > 0 || !slices.Equal(ports, []uint16{80, 443, 10080, 10143}) {
 		t.Errorf("the manager looks at %v and %v", ports, vips)
 	}
 	c.Balancing.External = true
@@ -139,56 +144,77 @@ func TestEndpoint(t *testing.T) {
 	}
 }
 
-// TestClients: servers get the addresses of clients for the right services, and trust the right
-// proxies.
+// TestClients: servers get a relay for the right services, and trust the right proxies. A node without the relay gets
+// the items that its version knows.
 func TestClients(t *testing.T) {
-	const http = `client-address http {"balancers":["192.0.2.9/32","192.0.2.10/32"]}`
+	const (
+		manager = `["192.0.2.9/32","192.0.2.10/32"]`
+		trust   = `client-address http {"balancers":` + manager + `}`
+		proxies = `client-address http {"balancers":["198.51.100.0/24"]}`
+	)
+	relay := func(port string) string {
+		return `relay clients {"addr":"192.0.2.11","ports":[` + port + `],"managers":` + manager + `}`
+	}
 	web := policy("http", 80, nil)
+	moved := policy("http", 80, func(p *lb.Policy) { p.ServerPort = 8080 })
+	haproxy := func(policies ...lb.Policy) lb.Setup { return lb.Setup{Engine: "haproxy", Policies: policies} }
+	hasProxies := func(c *desired.Cluster) { c.Config.LB.Proxies = "198.51.100.0/24" }
 	tests := []struct {
-		name        string
-		setup       lb.Setup
-		manager, n1 string
-		change      func(*conf.LB)
+		name           string
+		setup          lb.Setup
+		current, older string
+		change         func(*desired.Cluster)
 	}{
 		{"the kernel balances", lb.Setup{Engine: "ipvs", Policies: []lb.Policy{web}}, "", "", nil},
-		{"a proxy does", lb.Setup{Engine: "haproxy", Policies: []lb.Policy{web}}, http, http, nil},
-		{"not this server", lb.Setup{Engine: "haproxy", Policies: []lb.Policy{policy("http", 80, func(p *lb.Policy) { p.Only = []string{"n0"} })}}, http, "", nil},
-		{"another port", lb.Setup{Engine: "haproxy", Policies: []lb.Policy{policy("http", 80, func(p *lb.Policy) { p.ServerPort = 8080 })}}, http, http, nil},
-		{"somebody's own PROXY port", lb.Setup{Engine: "haproxy", Policies: []lb.Policy{policy("http", 80, func(p *lb.Policy) { p.Check.Proxy = true })}}, "", "", nil},
-		{"a port without a name", lb.Setup{Engine: "haproxy", Policies: []lb.Policy{policy("tcp", 8080, nil)}}, "", "", nil},
-		{"HTTPS", lb.Setup{Engine: "haproxy", Policies: []lb.Policy{policy("https", 443, nil)}},
-			`client-address https {"listen":"192.0.2.9:10443","balancers":["192.0.2.9/32","192.0.2.10/32"]}`,
-			`client-address https {"listen":"192.0.2.12:10443","balancers":["192.0.2.9/32","192.0.2.10/32"]}`, nil},
-		{"turned off", lb.Setup{Engine: "haproxy", Policies: []lb.Policy{web}}, "", "", func(l *conf.LB) { l.ClientAddress = false }},
+		{"behind a proxy", lb.Setup{Engine: "ipvs", Policies: []lb.Policy{web}}, proxies, proxies, hasProxies},
+		{"HAProxy does", haproxy(web), relay("80"), trust, nil},
+		{"just upgraded", haproxy(web), relay("80") + "\n" + trust, trust, func(c *desired.Cluster) { c.AwaitingRelay = []string{"n0"} }},
+		{"not these servers", haproxy(policy("http", 80, func(p *lb.Policy) { p.Only = []string{lb.ManagerID} })), "", "", nil},
+		{"another port", haproxy(moved), trust, trust, nil},
+		{"and TLS that is passed on", haproxy(moved, policy("tcp", 8443, func(p *lb.Policy) { p.ServerPort = 443 })),
+			"", `client-address http {"balancers":` + manager + `,"passthrough":true}`, nil},
+		{"somebody's own PROXY port", haproxy(policy("http", 80, func(p *lb.Policy) { p.Check.Proxy = true })), "", "", nil},
+		{"a port without a name", haproxy(policy("tcp", 8080, nil)), "", "", nil},
+		{"HTTPS", haproxy(policy("https", 443, nil)), relay("443"), `client-address https {"listen":"192.0.2.12:10443","balancers":` + manager + `}`, nil},
+		{"turned off", haproxy(web), "", "", func(c *desired.Cluster) { c.Config.LB.ClientAddress = false }},
 		{"somebody else balances", lb.Setup{Engine: "haproxy", External: true, Policies: []lb.Policy{web}}, "", "", nil},
 		{"and is believed", lb.Setup{Engine: "ipvs", External: true, Policies: []lb.Policy{web}},
-			`client-address http {"balancers":["198.51.100.0/24"]}`, `client-address http {"balancers":["198.51.100.0/24"]}`, func(l *conf.LB) { l.Proxies = "198.51.100.0/24" }},
+			`relay clients {"addr":"192.0.2.11","ports":[80],"proxies":["198.51.100.0/24"]}` + "\n" + proxies, proxies, hasProxies},
 	}
 	for _, tt := range tests {
 		c := shop(t, 2)
 		c.Identity.Address = netip.MustParseAddr("192.0.2.9")
+		c.Members[0].Network, c.Members[1].Network = &host.Network{Relay: true}, &host.Network{}
 		c.Balancing = tt.setup
 		if tt.change != nil {
-			tt.change(&c.Config.LB)
-		}
-		own, err := c.Manager()
-		if err != nil {
-			t.Fatal(err)
+			tt.change(c)
 		}
 		documents, err := c.Documents()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if m, n := clientsOf(own), clientsOf(documents["n1"]); m != tt.manager || n != tt.n1 {
-			t.Errorf("%s: the manager %q, a node %q", tt.name, m, n)
+		if current, older := clientsOf(documents["n0"]), clientsOf(documents["n1"]); current != tt.current || older != tt.older {
+			t.Errorf("%s: a node has %s, and an older one %s", tt.name, current, older)
 		}
+	}
+}
+
+// TestSitesCannotReachOlderNodes: such a node believes any program that has the manager's address.
+func TestSitesCannotReachOlderNodes(t *testing.T) {
+	c := shop(t, 1)
+	c.Identity.Address = netip.MustParseAddr("192.0.2.9")
+	c.Balancing = lb.Setup{Engine: "haproxy", Policies: []lb.Policy{policy("smtp", 25, nil)}}
+	own, err := c.Manager()
+	spec := converge.SpecOf[relay.Spec](own.Items, relay.Kind)
+	if err != nil || spec.SiteUIDs == "" || !slices.Contains(spec.Servers, c.Members[0].Address) {
+		t.Errorf("%+v, %v", spec, err)
 	}
 }
 
 func clientsOf(doc converge.Document) string {
 	var list []string
 	for _, item := range doc.Items {
-		if item.Kind == siteitem.KindClientAddress {
+		if item.Kind == siteitem.KindClientAddress || item.Kind == relay.Kind {
 			list = append(list, item.String()+" "+string(item.Spec))
 		}
 	}

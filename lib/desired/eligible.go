@@ -13,6 +13,7 @@ import (
 	"iwx/lib/converge/firewall"
 	"iwx/lib/converge/storage"
 	"iwx/lib/dns/dnsitem"
+	"iwx/lib/lb/relay"
 	"iwx/lib/mail/mailitem"
 	"iwx/lib/site/siteitem"
 )
@@ -74,12 +75,12 @@ func Eligible(items []converge.Item, status *converge.Status, mounts []converge.
 
 // matters reports whether clients notice that a server has not applied an item of this kind. They
 // do not notice copies of backups, and can ask other servers for names. A server that exports a
-// share has its files anyway, and serves clients also if it does not know their addresses. Without mail
+// share has its files anyway, and a relay that fails keeps only its own services out (lb.Relay). Without mail
 // programs or SFTP it still serves sites. A fault in alerts or failover must never cause an outage.
 func matters(kind string) bool {
 	switch kind {
 	case statebackup.CopyKind, dnsitem.Kind, storage.KindExport, siteitem.KindClientAddress, mailitem.Kind, siteitem.KindHostKeys, siteitem.KindPasswords,
-		siteitem.KindSelfTest, firewall.Kind, alert.Kind, standby.Kind, failover.Kind, failover.KindCorosync:
+		siteitem.KindSelfTest, relay.Kind, firewall.Kind, alert.Kind, standby.Kind, failover.Kind, failover.KindCorosync:
 		return false
 	}
 	return true

@@ -42,7 +42,7 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 				return !n.MailRelay && slices.Contains([]netip.Addr{n.Address, n.FormerAddr, n.SourceAddr}, p.Addr())
 			})
 		})
-		spec.MessageMiB, spec.Proxy = c.Config.Mail.MessageMiB, c.mailProxy(lb.ManagerID, c.Identity.Address)
+		spec.MessageMiB = c.Config.Mail.MessageMiB
 	}
 
 	if c.Config.Mail.SendmailOnly {
@@ -77,8 +77,11 @@ func (c *Cluster) restrictsMail() bool {
 	return c.Mail.Revision != "" && c.Balancing.Engine == "haproxy" && !c.Config.LB.SharePorts && len(c.Balancing.VIPs) > 0
 }
 
-// mailProxy returns who may use the PROXY protocol at a server's mail ports; nil if none expects it.
+// mailProxy returns who may use the PROXY protocol at a server's mail ports; nil if none expects it, as with a relay.
 func (c *Cluster) mailProxy(id string, addr netip.Addr) *mailitem.Proxy {
+	if c.HasRelay(id) {
+		return nil
+	}
 	p := &mailitem.Proxy{Addr: addr, Balancers: c.ownAddresses(), SiteUIDs: c.siteUIDs()}
 	if c.Balancing.External {
 		p.Balancers = append(p.Balancers, c.Config.LB.TrustedProxies()...)

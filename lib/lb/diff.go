@@ -53,7 +53,8 @@ func Diff(desired, actual Table) []Operation {
 		values.Servers = nil
 		sameHTTP := want.HTTP == present.HTTP || want.Forwarding != Proxy // only a proxy reads HTTP
 		if !sameHTTP || want.Clients != present.Clients || want.Scheduler != present.Scheduler || want.Persistence != present.Persistence ||
-			want.Forwarding != present.Forwarding || want.Proxy != present.Proxy || want.SidePort != present.SidePort {
+			want.Forwarding != present.Forwarding || want.Proxy != present.Proxy || want.SidePort != present.SidePort ||
+			want.RelayKey != present.RelayKey {
 			ops = append(ops, Operation{Verb: EditService, Key: key, Virtual: values})
 		}
 		var adds, raises, lowers, deletes []Operation

@@ -124,6 +124,7 @@ type Virtual struct {
 	HTTP        bool                    `json:"http,omitempty"`      // clients speak HTTP without TLS: an engine that is a proxy adds X-Forwarded-For
 	SidePort    uint16                  `json:"side_port,omitempty"` // not 0: a proxy listens there, and the kernel diverts the clients to it
 	Clients     netip.AddrPort          `json:"clients,omitzero"`    // see Setup.SharedClients
+	RelayKey    string                  `json:"relay_key,omitempty"` // admits the proxy to the servers with Real.Proxy
 	Servers     map[netip.AddrPort]Real `json:"-"`
 	Unknown     bool                    `json:"-"` // the engine balances it, but cannot tell how; Diff replaces or deletes it
 }

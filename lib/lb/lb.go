@@ -152,7 +152,13 @@ type Server struct {
 	Name    string
 	Addrs   []netip.Addr // where it is reached: at most one of each family
 	Manager bool         // it runs the engine
-	Proxied []string     // names of the services that also listen at Service.ProxyPort, as its profile has set up
+
+	Relay Relay // zero behind an external balancer
+
+	// Proxied has the names of the services whose own programs learn the addresses of clients, as up to version 0.2.3387
+	// they did: from X-Forwarded-For for "http", and for the others at Service.ProxyPort.
+	Proxied []string
+	Older   bool // it has such a version, and so no relay
 
 	// Unready reports why the server may not be added, even if its checks pass: its
 	// profile is not applied, or it has not replayed the baseline. A server that
@@ -183,7 +189,15 @@ type Server struct {
 	// Blocked has the paths by which the server must get no clients, whatever its checks say.
 	Blocked map[Path]Block
 
-	Pulse *health.Pulse // nil without a recent one
+	Pulse   *health.Pulse // nil without a recent one
+	PulseAt time.Time
+}
+
+// Relay describes a server's relay, through which HAProxy reaches its services; see package relay.
+type Relay struct {
+	Ports []uint16 // of those services
+	Key   string   // of the cluster
+	Fault string   // why it has not been set up for all of them; "" if it has
 }
 
 // Path is a way for clients to reach a server.

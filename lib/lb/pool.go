@@ -53,6 +53,7 @@ func (v *View) Desired() (Table, []ServiceReport) {
 			table[p.Key()] = Virtual{
 				Name: p.String(), Scheduler: p.Scheduler, Persistence: p.Persistence, SidePort: side, Clients: v.Setup.SharedClients(p),
 				Forwarding: pool.forwarding, Proxy: p.Check.Proxy, HTTP: p.Check.Kind == health.HTTP, Servers: servers,
+				RelayKey: pool.relayKey(),
 			}
 		}
 		reports[i] = ServiceReport{Policy: *p, Members: make([]MemberReport, len(pool.members)), InForce: string(fallback)}
@@ -67,24 +68,13 @@ func (v *View) Desired() (Table, []ServiceReport) {
 				v.reportExternalDrain(p, m, &r)
 			}
 			r.Others = lists.Map(m.others, func(d destination) netip.AddrPort { return d.addr })
-			r.ProxyFailure = v.proxyFailure(p, m)
+			r.Older, r.BlockedPort = m.Older, pool.blockedPort(m)
 			r.Pending = !v.Setup.External && v.Actual != nil && r.Weight == 0 && servers[r.Addr].Weight > 0
 			reports[i].Members[j] = r
 		}
 	}
 	v.Setup.limitCommonPools(table, reports)
 	return table, reports
-}
-
-// proxyFailure returns the MemberReport.ProxyFailure of a member.
-func (v *View) proxyFailure(p *Policy, m *member) health.Result {
-	for _, d := range m.others {
-		verdict := v.verdict(p, m.Server, d)
-		if d.proxy && verdict.State == health.Down && verdict.Last.Reason != "" {
-			return verdict.Last
-		}
-	}
-	return health.Result{}
 }
 
 // pool has the servers of one policy.
@@ -191,12 +181,13 @@ func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
 	}
 	m.had, m.in = v.Actual[p.Key()].Servers[m.used.addr]
 	block, blocked := s.Blocked[Path{p.VIP, f}]
-	m.reason = cmp.Or(m.reason, block.Reason)
+	relayFault := s.relayFault(p, m.used)
+	m.reason = cmp.Or(m.reason, block.Reason, relayFault)
 
 	// With an external balancer, only the server's endpoint knows whether it has been added.
 	unready := !v.Setup.External && (s.Unready != "" || m.selfTest.Reason != "" && !m.selfTest.Evict)
 	unchecked := m.verdict.State == health.Unknown
-	m.barred = block.Evict || !m.in && (blocked || unready || unchecked || s.Unfit != "")
+	m.barred = block.Evict || !m.in && (blocked || unready || unchecked || s.Unfit != "" || relayFault != "")
 	switch down := m.verdict.State == health.Down; {
 	case down && m.verdict.Hard:
 		m.grade = dead
@@ -283,6 +274,9 @@ func (v *View) EndpointAnswers(id string) map[string]string {
 // choose returns the index of the destination to use for a server: the first whose check passes; else the
 // one in the engine, if it is not checked yet; else the last.
 func (v *View) choose(p *Policy, s *Server, destinations []destination) int {
+	if first := destinations[0]; first.relayed && v.verdict(p, s, first).HasWorked() {
+		return 0 // The server now stops trusting X-Forwarded-For, so there is no way back.
+	}
 	works := func(d destination) bool { return v.verdict(p, s, d).Works() }
 	inUse := func(d destination) bool {
 		_, in := v.Actual[p.Key()].Servers[d.addr]

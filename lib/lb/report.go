@@ -62,13 +62,19 @@ type MemberReport struct {
 	Other              int              `json:"other"`
 	Total              uint64           `json:"total,omitempty"` // see Sessions
 
-	// ProxyFailure is the last check of its port for the PROXY protocol, if that is down and Addr is used instead.
-	ProxyFailure health.Result `json:"proxy_failure,omitzero"`
+	Older       bool        `json:"older,omitempty"` // see Server.Older
+	BlockedPort BlockedPort `json:"blocked_port,omitzero"`
 
 	// These describe a drain behind an external balancer.
 	Unnoticed bool `json:"unnoticed,omitempty"` // the balancer may not have seen it yet
 	Uncounted bool `json:"uncounted,omitempty"` // the server does not report its connections
 	Unasked   bool `json:"unasked,omitempty"`   // no balancer checks the health endpoint
+}
+
+// BlockedPort is a port at which a server's relay listens, but which the manager cannot reach.
+type BlockedPort struct {
+	Port uint16     `json:"port"` // 0 if there is none
+	From netip.Addr `json:"from"` // the manager's address
 }
 
 // addrs returns all addresses at which the member is, or was, reached.

@@ -61,14 +61,8 @@ func (p *Policy) proxiable() Service {
 // port that expects the protocol refuses ordinary clients, so it takes two.
 const proxyPorts = 10000
 
-// ProxyPort is the port at which a server's profile has the service expect the PROXY
-// protocol; 0 for HTTP, whose requests carry the client's address themselves.
-func (s Service) ProxyPort() uint16 {
-	if s.Kind == health.HTTP {
-		return 0
-	}
-	return proxyPorts + s.Port
-}
+// ProxyPort is the port at which a server's relay accepts the service's clients, with the PROXY protocol.
+func (s Service) ProxyPort() uint16 { return proxyPorts + s.Port }
 
 // Groups returns the names that Group knows.
 func Groups() []string { return []string{"web", "mail"} }
@@ -94,10 +88,8 @@ func Ports(services []Service) []uint16 {
 	return lists.Map(services, func(s Service) uint16 { return s.Port })
 }
 
-// ProxyPorts returns the ports for the PROXY protocol of those services that have one.
-func ProxyPorts(services []Service) []uint16 {
-	return lists.Filter(lists.Map(services, Service.ProxyPort), func(port uint16) bool { return port != 0 })
-}
+// ProxyPorts returns the ProxyPort of each service.
+func ProxyPorts(services []Service) []uint16 { return lists.Map(services, Service.ProxyPort) }
 
 // Lookup returns the service with a name or a port. A port without a name is the
 // service "tcp".
@@ -121,7 +113,7 @@ func serviceNames() []string {
 }
 
 // ProxiedServices returns the services that reach the server with this id through a proxy, HAProxy or an
-// external balancer, and for which its profile has to set up how it learns the client's address. It leaves out
+// external balancer, and for which its profile has to set up the relay. It leaves out
 // policies whose port or PROXY protocol the administrator has set up by hand.
 func (s *Setup) ProxiedServices(id string) (list []Service) {
 	for _, service := range Proxiable() {
@@ -133,7 +125,7 @@ func (s *Setup) ProxiedServices(id string) (list []Service) {
 			case s.External && p.Check.Proxy:
 				return p.ServerPort == service.ProxyPort() // any other port is not set up by the profile
 			}
-			return !p.Check.Proxy && (p.ServerPort == service.Port || service.ProxyPort() == 0)
+			return !p.Check.Proxy && p.ServerPort == service.Port
 		}
 		if slices.ContainsFunc(s.Policies, proxied) {
 			list = append(list, service)

@@ -34,6 +34,10 @@ func Targets(setup Setup, servers []Server) []health.Target {
 					ID: TargetID(p.Key(), s.ID, d.addr), Host: s.ID, Name: s.Name + " " + p.Name(), Addr: d.addr, Check: check,
 					Service: p.Key().String() + " " + s.ID,
 				}
+				if d.relayed {
+					target.RelayKey, target.AsksRelay = s.Relay.Key, check.WithDefaults().Level == health.Connect
+					target.Awaited = s.relayFault(p, d) != ""
+				}
 				// A target that changes is probed at once, so the end of a drain has all ports checked.
 				if program := check.Program(); program != "" && !setup.drains(p, s.ID) {
 					target.Program = p.VIP.String() + " " + s.ID + " " + program
@@ -47,8 +51,9 @@ func Targets(setup Setup, servers []Server) []health.Target {
 
 // destination is an address at which a policy can reach a server.
 type destination struct {
-	addr  netip.AddrPort
-	proxy bool // at the service's ProxyPort
+	addr    netip.AddrPort
+	proxy   bool // at the service's ProxyPort
+	relayed bool // that port is the relay's
 }
 
 // destinations returns where the policy can reach the server, the preferred one first; none if the
@@ -63,15 +68,32 @@ func (s *Server) destinations(p *Policy, f Forwarding) []destination {
 		return nil
 	}
 	plain := destination{addr: netip.AddrPortFrom(s.Addrs[i], p.ServerPort)}
-	if f != Proxy || p.Check.Proxy {
-		return []destination{plain}
-	}
 	service := p.proxiable()
-	if !slices.Contains(s.Proxied, service.Name) || p.ServerPort != service.Port || service.ProxyPort() == 0 {
+	if f != Proxy || p.Check.Proxy || p.ServerPort != service.Port {
 		return []destination{plain}
 	}
-	// The server also has a port that expects the PROXY protocol, by which it learns the client's address.
-	return []destination{{netip.AddrPortFrom(s.Addrs[i], service.ProxyPort()), true}, plain}
+	proxied := destination{addr: netip.AddrPortFrom(s.Addrs[i], service.ProxyPort()), proxy: true}
+	proxied.relayed = slices.Contains(s.Relay.Ports, service.Port)
+	learnsItself, isHTTP := slices.Contains(s.Proxied, service.Name), service.Kind == health.HTTP
+	switch {
+	case proxied.relayed && isHTTP && learnsItself: // It was upgraded, and a firewall may block the new port.
+		return []destination{proxied, plain}
+	case proxied.relayed: // At the plain port, every stranger would be the manager.
+		return []destination{proxied}
+	case learnsItself && !isHTTP:
+		return []destination{proxied, plain}
+	}
+	return []destination{plain}
+}
+
+// relayFault returns why a destination must not get its first clients: any program may be listening there.
+func (s *Server) relayFault(p *Policy, d destination) string {
+	service := p.proxiable()
+	hasOwnPort := service.Kind != health.HTTP && slices.Contains(s.Proxied, service.Name)
+	if !d.relayed || hasOwnPort {
+		return ""
+	}
+	return s.Relay.Fault
 }
 
 // Watched returns what the server with this id watches for its pulse: the ports of its
@@ -115,23 +137,34 @@ func ComparePulses(setup Setup, s Server, before, after *health.Pulse, now time.
 			continue
 		}
 		for _, d := range s.destinations(p, setup.Forwarding(p)) {
-			target, listener := TargetID(p.Key(), s.ID, d.addr), d.addr
+			listeners := []netip.AddrPort{d.addr}
 			if setup.KeepsVIP(p) {
-				listener = netip.AddrPortFrom(p.VIP, p.ServerPort)
+				listeners[0] = netip.AddrPortFrom(p.VIP, p.ServerPort)
 			}
-			listened, listens := before != nil && before.ListensAt(listener), after.ListensAt(listener)
-			switch {
-			case listened && !listens:
-				change.Lost[target] = health.Result{Outcome: health.Refused, Reason: fmt.Sprintf("nothing is listening on port %d", listener.Port()), At: now}
-			case listened != listens, before == nil:
-				change.Recheck = true
+			if d.relayed {
+				listeners = append(listeners, netip.AddrPortFrom(d.addr.Addr(), p.ServerPort))
 			}
-			if listens && slices.Contains(after.Stalled, listener.Port()) {
-				change.Stalled = append(change.Stalled, target)
+			for _, listener := range listeners {
+				change.add(TargetID(p.Key(), s.ID, d.addr), listener, before, after, now)
 			}
 		}
 	}
 	return change
+}
+
+// add adds what follows for a target from one of the sockets on which it depends.
+func (c *PulseChange) add(target string, listener netip.AddrPort, before, after *health.Pulse, now time.Time) {
+	listened, listens := before != nil && before.ListensAt(listener), after.ListensAt(listener)
+	switch {
+	case listened && !listens:
+		reason := fmt.Sprintf("nothing is listening on port %d", listener.Port())
+		c.Lost[target] = health.Result{Outcome: health.Refused, Reason: reason, At: now}
+	case listened != listens, before == nil:
+		c.Recheck = true
+	}
+	if listens && slices.Contains(after.Stalled, listener.Port()) {
+		c.Stalled = append(c.Stalled, target)
+	}
 }
 
 // MissingVIP returns why a node cannot take packets for the virtual addresses, by its

@@ -8,7 +8,7 @@ import (
 	"iwx/lib/lb/health"
 )
 
-// TestWays: a server with a separate port for the PROXY protocol is reached there if that works,
+// TestWays: a server without a relay, but with a separate port for the PROXY protocol is reached there if that works,
 // and else at the ordinary port.
 func TestWays(t *testing.T) {
 	https, _ := Lookup("https")
@@ -49,6 +49,53 @@ func TestWays(t *testing.T) {
 		}
 		if addrs := reports[0].Members[0].addrs(); len(addrs) != 2 {
 			t.Errorf("%s: it is reached at %v", tt.name, addrs)
+		}
+	}
+}
+
+// TestRelayHasNoFallback: whatever fails, a server with a relay gets no client at its ordinary port. Only one that has just
+// been upgraded does, for HTTP, until its relay has worked.
+func TestRelayHasNoFallback(t *testing.T) {
+	http, _ := Lookup("http")
+	plain, relayed := netip.MustParseAddrPort("10.0.0.2:80"), netip.MustParseAddrPort("10.0.0.2:10080")
+	up, unknown := health.Verdict{State: health.Up}, health.Verdict{}
+	blocked := health.Verdict{State: health.Down, Hard: true, New: true}
+	failed := health.Verdict{State: health.Down, Hard: true}
+	for _, tt := range []struct {
+		name     string
+		upgraded bool
+		fault    string
+		relay    health.Verdict
+		want     []netip.AddrPort
+	}{
+		{name: "it works", relay: up, want: []netip.AddrPort{relayed}},
+		{name: "not checked yet", relay: unknown},
+		{name: "blocked, with the fallback all", relay: blocked, want: []netip.AddrPort{relayed}},
+		{name: "another program answers at its port", relay: up, fault: "another program uses port 10080"},
+		{name: "upgraded, and not checked yet", upgraded: true, relay: unknown, want: []netip.AddrPort{plain}},
+		{name: "upgraded, and blocked", upgraded: true, relay: blocked, want: []netip.AddrPort{plain}},
+		{name: "upgraded, and it works", upgraded: true, relay: up, want: []netip.AddrPort{relayed}},
+		{name: "upgraded, and it has worked", upgraded: true, relay: failed, want: []netip.AddrPort{relayed}},
+	} {
+		v := scene(1)
+		v.Setup.Engine, v.Setup.Policies = "haproxy", []Policy{NewPolicy(http, vip).WithDefaults()}
+		p := &v.Setup.Policies[0]
+		p.Only, p.Fallback = []string{"id1"}, ToAll
+		v.Servers[1].Relay = Relay{Ports: []uint16{80}, Key: "key", Fault: tt.fault}
+		if tt.upgraded {
+			v.Servers[1].Proxied = []string{"http"}
+		}
+		v.Verdicts[TargetID(p.Key(), "id1", plain)], v.Verdicts[TargetID(p.Key(), "id1", relayed)] = up, tt.relay
+		v.Actual = Table{}
+		table, _ := v.Desired()
+		if got := sorted(table[p.Key()].Servers); !slices.Equal(got, tt.want) {
+			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
+		}
+
+		// The server's own report that the service has gone counts, although the relay still listens.
+		change := ComparePulses(v.Setup, v.Servers[1], sees("10.0.0.2:80", "10.0.0.2:10080"), sees("10.0.0.2:10080"), epoch)
+		if !change.Lost[TargetID(p.Key(), "id1", relayed)].Outcome.Hard() {
+			t.Errorf("%s: lost %v", tt.name, change.Lost)
 		}
 	}
 }

@@ -30,7 +30,7 @@ func BlockFaults(paths host.Paths) (list []site.BlockFault) {
 	return list
 }
 
-// blockConditions returns a warning for each virtual host that behaves differently behind the balancer.
+// blockConditions returns a warning for each virtual host that the balancer's visitors cannot reach.
 func blockConditions(faults []site.BlockFault) (list []condition.Condition) {
 	for _, f := range faults {
 		list = append(list, condition.Condition{

@@ -9,6 +9,7 @@ import (
 	"iwx/lib/converge/storage"
 	"iwx/lib/database"
 	"iwx/lib/database/replication"
+	"iwx/lib/lb/relay/relayhost"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
@@ -61,10 +62,11 @@ func (d *daemonBase) watchWeb(changed func()) daemon.Member {
 	return d.periodic("web server", d.hasSites, eachSecond, web.Check, "cannot check the web server")
 }
 
-// watchBlocks returns the duty that finds the virtual hosts that behave differently behind the balancer. changed may be nil.
-func (d *daemonBase) watchBlocks(changed func()) daemon.Member {
-	blocks := &upkeep.BlockWatcher{Server: d.Server, Log: d.log, Keeper: d.keeper, Changed: changed}
-	return d.periodic("virtual hosts", d.isBehindProxy, eachSecond, blocks.Check, "cannot check the virtual hosts")
+// watchBlocks returns the duty that finds the virtual hosts that the balancer's visitors cannot reach. changed may be nil.
+func (d *daemonBase) watchBlocks(arrivals func() []netip.AddrPort, changed func()) daemon.Member {
+	blocks := &upkeep.BlockWatcher{Server: d.Server, Log: d.log, Arrivals: arrivals, Changed: changed}
+	isBalanced := func() bool { return len(arrivals()) > 0 }
+	return d.periodic("virtual hosts", isBalanced, eachSecond, blocks.Check, "cannot check the virtual hosts")
 }
 
 // watchServices returns the duty that notices the services that are down. switching and changed may be nil.
@@ -86,6 +88,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 	primary := &handover.Primary{Server: s, Log: log, Rules: m.rules, Cluster: known, Role: m.role}
 	page := &upkeep.SelfTestPage{Server: s, Tester: m.selfTest, Cluster: known, Members: m.rules.Members, Switching: switching}
 	readiness := &balancer.Readiness{Server: s, Log: log, Keeper: m.keeper, Mounts: m.mounts.Health}
+	stopped := &balancer.Stopped{Server: s, Cluster: known, Switching: switching}
 	askParents := func(ctx context.Context) error { return dnsops.AskParents(ctx, s) }
 	endLockGrace := func(context.Context) error {
 		if !m.exportsShares() {
@@ -129,8 +132,9 @@ func (m *managerDaemon) duties() []daemon.Member {
 		m.periodic("self-test", m.hasSelfTest, daemon.Every(selftest.Every), m.selfTest.Check, "cannot run the self-test"),
 		m.watchServices(switching, nil),
 		m.watchWeb(nil),
-		m.watchBlocks(nil),
+		m.watchBlocks(m.arrivals, nil),
 		m.periodic("self-test page", m.hasSelfTestPage, daemon.Every(time.Second), page.Update, "cannot set up the self-test"),
+		m.periodic("stopped balancer", m.isBalancerStopped, daemon.Every(5*time.Second), stopped.Follow, "cannot update HAProxy"),
 		m.when("readiness", m.hasEndpoint, readiness.Run),
 	}, m.commonDuties()...)
 }
@@ -150,7 +154,7 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		n.periodic("self-test", n.hasSelfTest, daemon.Every(selftest.Every), n.selfTest.Check, "cannot run the self-test"),
 		n.watchServices(nil, n.replayer.WakeReporter),
 		n.watchWeb(n.replayer.WakeReporter),
-		n.watchBlocks(n.replayer.WakeReporter),
+		n.watchBlocks(n.arrivals, n.replayer.WakeReporter),
 		duty("pulse", n.pulse.Run),
 		duty("sites", n.sites.Run),
 		n.when("readiness", n.hasEndpoint, readiness.Run),
@@ -213,5 +217,12 @@ func (d *daemonBase) commonDuties() []daemon.Member {
 		}
 		return vip.Of(saved.Desired.Document), nil
 	}}
-	return append(list, duty("addresses", vips.Run), duty("ballast", reserve.Ballast{Dir: s.Reserve, Log: log}.Run))
+	watchRules := func(ctx context.Context) error { return relayhost.Watch(ctx, d.keeper.Desired) }
+	return append(list,
+		duty("addresses", vips.Run),
+		d.while("relay rules", d.hasRelay, func(ctx context.Context) error {
+			return daemon.Repeat(ctx, log, "cannot watch the relay's rules", eachSecond, watchRules)
+		}),
+		duty("ballast", reserve.Ballast{Dir: s.Reserve, Log: log}.Run),
+	)
 }

@@ -1,6 +1,7 @@
 package queued
 
 import (
+	"net/netip"
 	"slices"
 
 	"iwx/lib/cluster/failover"
@@ -8,7 +9,10 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/converge/storage"
 	"iwx/lib/database/replication"
+	"iwx/lib/desired"
+	"iwx/lib/lb"
 	"iwx/lib/lb/endpoint"
+	"iwx/lib/lb/relay"
 	"iwx/lib/mail/mailitem"
 	"iwx/lib/site/running"
 	"iwx/lib/site/siteitem"
@@ -36,7 +40,7 @@ func (d *daemonBase) hasSelfTest() bool {
 }
 func (d *daemonBase) hasEndpoint() bool    { return endpoint.Files(d.Health).Wanted() }
 func (d *daemonBase) hasDatabases() bool   { return d.LatestConfig().Database.Server != "" }
-func (d *daemonBase) isBehindProxy() bool  { return d.hasItem(siteitem.KindClientAddress) }
+func (d *daemonBase) hasRelay() bool       { return d.hasItem(relay.Kind) }
 func (d *daemonBase) isStandby() bool      { return d.hasItem(standby.Kind) }
 func (d *daemonBase) hasFenceToTest() bool { return failover.Of(d.keeper.Desired()).Fence.Test != "" }
 
@@ -53,6 +57,22 @@ func (m *managerDaemon) hasBans() bool {
 	known := m.profiles.Last()
 	return known != nil && len(known.Bans) > 0
 }
+
+func (m *managerDaemon) isBalancerStopped() bool {
+	known := m.profiles.Last()
+	return known != nil && known.Balancing.Stopped && known.Balancing.Engine == "haproxy"
+}
+
+// arrivals returns where the balancer's visitors reach the web server.
+func (m *managerDaemon) arrivals() []netip.AddrPort {
+	known := m.profiles.Last()
+	if known == nil {
+		return nil
+	}
+	return known.Arrivals(lb.ManagerID, known.Identity.Address)
+}
+
+func (n *nodeDaemon) arrivals() []netip.AddrPort { return desired.ArrivalsOf(n.keeper.Desired()) }
 
 // hasSelfTestPage reports whether any server tests its web server.
 func (m *managerDaemon) hasSelfTestPage() bool {

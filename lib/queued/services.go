@@ -2,6 +2,7 @@ package queued
 
 import (
 	"context"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"sync"
@@ -15,6 +16,7 @@ import (
 	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/ops/queue/stale"
 	"iwx/lib/ops/sites/purge"
+	"iwx/lib/ops/sites/upkeep"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/site"
@@ -61,6 +63,10 @@ func (d *daemonBase) services() (services channel.Services, end func()) {
 		unit.WorkersService: channel.Answering(unit.On(d.Root, nil).TryWorkers),
 		unit.ProgramsService: channel.Answering(func(_ context.Context, domain string) []unit.ProgramState {
 			return unit.On(d.Root, nil).ProgramStates(domain)
+		}),
+		site.ReviewService: channel.Answering(func(ctx context.Context, arrivals []netip.AddrPort) []site.BlockFault {
+			review, _ := upkeep.ReviewBlocks(ctx, d.Server, arrivals) // The status names what a change has hidden.
+			return review.Faults
 		}),
 		unit.CacheService: channel.Answering(d.purges.AskCache),
 		purge.Service:     d.purges.Serve,

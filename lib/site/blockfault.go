@@ -2,13 +2,17 @@ package site
 
 import "fmt"
 
-// BlockFault describes a virtual host that behaves differently behind the balancer.
+// BlockFault describes a virtual host that the balancer's visitors cannot reach.
 type BlockFault struct {
 	Block  string `json:"block"` // its name and place: "example.org (/etc/nginx/conf.d/example.conf:1)"
 	State  string `json:"state"`
 	Detail string `json:"detail"`
 	Change string `json:"change"` // what the administrator has to do
 }
+
+// ReviewService is the service of a server's channel that takes the addresses at which visitors arrive, and answers with
+// its BlockFaults.
+const ReviewService = "virtual-hosts"
 
 // MaxBlockFaults is the number of faults that a server reports.
 const MaxBlockFaults = 20
@@ -22,11 +26,3 @@ func LimitBlockFaults(list []BlockFault) []BlockFault {
 	rest := BlockFault{Block: "and others", State: fmt.Sprintf("%d more faults", len(list)-shown), Change: "correct the others to see them"}
 	return append(list[:shown:shown], rest)
 }
-
-// AdmitsVisitors says what it means that visitors have the address of a proxy, such as "the manager".
-func AdmitsVisitors(proxy string) string {
-	return "rules by address that admit " + proxy + " now admit them"
-}
-
-// ChooseAddress says what visitors can do if a trusted proxy passes on their HTTPS connections without their addresses.
-const ChooseAddress = "can choose any address with X-Forwarded-For"

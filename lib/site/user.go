@@ -47,7 +47,7 @@ const reserved = `root daemon bin sys sync games man lp mail news uucp proxy www
 		apache httpd nginx bind named unbound mysql mariadb postgres redis memcache memcached mongodb elasticsearch
 		postfix postdrop exim dovecot dovenull vmail mailman courier opendkim opendmarc rspamd clamav amavis spamd
 		proftpd vsftpd haproxy keepalived varnish squid ntp chrony statd rpc rpcuser nfsnobody puppet zabbix nagios
-		prometheus grafana git gitlab jenkins tomcat solr www web default test iwx iwx-acme
+		prometheus grafana git gitlab jenkins tomcat solr www web default test iwx iwx-acme iwx-relay
 		postmaster hostmaster webmaster abuse noc security info support sales marketing usenet admin administrator`
 
 // UserFor derives the name of a site's user from the letters and digits in the first label of the domain. If

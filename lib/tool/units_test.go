@@ -15,6 +15,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/testenv"
 	"iwx/lib/tool/apitool"
+	"iwx/lib/tool/relaytool"
 	"iwx/lib/tool/sitedtool"
 	"iwx/testscripts/harness"
 )
@@ -41,6 +42,8 @@ func TestUnitsWithWrongFlags(t *testing.T) {
 		switch name {
 		case "iwx-api":
 			tool = apitool.Tool()
+		case "iwx-relay":
+			tool = relaytool.Tool()
 		case "iwx-sited":
 			tool = sitedtool.Tool()
 		}
@@ -91,6 +94,7 @@ func TestUnitsExposure(t *testing.T) {
 		"iwx-sftp@.service":    10, // logs users in
 		"iwx-api.service":      1,  // reads what strangers send
 		"iwx-health.service":   2,
+		"iwx-relay.service":    2,
 		"iwx-sited.service":    10, // the sites' programs would inherit any restriction
 	}
 	files, err := filepath.Glob("../../packaging/systemd/*.service")

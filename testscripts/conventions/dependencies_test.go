@@ -37,7 +37,7 @@ func (all imports) chains(pkg string) map[string]string {
 }
 
 // driverPackages matches the packages that configure the kernel or another server program.
-const driverPackages = `converge/storage|lb/(ipvs|haproxy|vip|pulse|endpoint)|dns/bind|mail/(mailserver|mailimport)|` +
+const driverPackages = `converge/storage|lb/(ipvs|haproxy|vip|pulse|endpoint|relay/relayhost)|dns/bind|mail/(mailserver|mailimport)|` +
 	`site/(account|vhost|webconf|webmodule|phpfpm|unit|pagecache|supervisor|sandbox|sftp|realip|localhost)|cluster/standby`
 
 func TestWhatLayersMustNotDependOn(t *testing.T) {

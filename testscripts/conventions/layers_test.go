@@ -30,7 +30,7 @@ func layers() [][]string {
 		// converging servers to their desired state
 		{"lib/converge", "lib/converge/storage", "lib/converge/firewall"},
 		// load balancing
-		{"lib/lb/health", "lib/lb", "lib/lb/export", "lib/lb/pulse", "lib/lb/endpoint", "lib/lb/vip", "lib/lb/ipvs", "lib/lb/haproxy"},
+		{"lib/lb/health", "lib/lb", "lib/lb/export", "lib/lb/pulse", "lib/lb/endpoint", "lib/lb/relay", "lib/lb/relay/relayhost", "lib/lb/vip", "lib/lb/ipvs", "lib/lb/haproxy"},
 		// sites
 		{"lib/site/webmodule", "lib/site", "lib/site/siteitem", "lib/site/hostkeys", "lib/site/running", "lib/site/phpinstall", "lib/site/weblog", "lib/site/job", "lib/site/localhost", "lib/site/crontab", "lib/site/certorder", "lib/site/acme", "lib/site/account", "lib/site/webconf", "lib/site/visit", "lib/site/sandbox", "lib/site/vhost", "lib/site/phpfpm", "lib/site/phpfpm/sessions", "lib/site/unit", "lib/site/pagecache", "lib/site/locks", "lib/site/supervisor", "lib/site/selftest", "lib/site/sftp", "lib/site/realip"},
 		// zones
@@ -78,9 +78,9 @@ func layers() [][]string {
 		// Prometheus
 		{"lib/ops/metrics"},
 		// the tools
-		{"lib/tool/view", "lib/tool/preview", "lib/tool/launch", "lib/tool/dnsverbs", "lib/tool/accounttool", "lib/tool/backuptool", "lib/tool/databasetool", "lib/tool/standbytool", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/sitedtool", "lib/tool/mailtool", "lib/tool/metricstool"},
+		{"lib/tool/view", "lib/tool/preview", "lib/tool/launch", "lib/tool/dnsverbs", "lib/tool/accounttool", "lib/tool/backuptool", "lib/tool/databasetool", "lib/tool/standbytool", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/relaytool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/sitedtool", "lib/tool/mailtool", "lib/tool/metricstool"},
 		// the programs
-		{"cmd/iwx-account", "cmd/iwx-acme", "cmd/iwx-api", "cmd/iwx-attempt", "cmd/iwx-backup", "cmd/iwx-cluster-setup", "cmd/iwx-database", "cmd/iwx-standby", "cmd/iwx-dns", "cmd/iwx-job", "cmd/iwx-lb", "cmd/iwx-mail", "cmd/iwx-metrics", "cmd/iwx-node", "cmd/iwx-queue", "cmd/iwx-queued", "cmd/iwx-site", "cmd/iwx-sited"},
+		{"cmd/iwx-account", "cmd/iwx-acme", "cmd/iwx-api", "cmd/iwx-attempt", "cmd/iwx-backup", "cmd/iwx-cluster-setup", "cmd/iwx-database", "cmd/iwx-standby", "cmd/iwx-dns", "cmd/iwx-job", "cmd/iwx-lb", "cmd/iwx-mail", "cmd/iwx-metrics", "cmd/iwx-node", "cmd/iwx-queue", "cmd/iwx-queued", "cmd/iwx-relay", "cmd/iwx-site", "cmd/iwx-sited"},
 	}
 }
 
@@ -99,7 +99,8 @@ func drivers() map[string]string {
 		"github.com/godbus/dbus":                   "lib/sys/systemd",
 		"filippo.io/age":                           "lib/cluster/statebackup",
 		"github.com/cloudflare/ipvs":               "lib/lb/ipvs",
-		"github.com/mdlayher/netlink":              "lib/lb/pulse lib/lb/vip",
+		"github.com/mdlayher/netlink":              "lib/lb/pulse lib/lb/vip lib/lb/relay/relayhost",
+		"github.com/pires/go-proxyproto":           "lib/lb/relay",
 		"github.com/miekg/dns":                     "lib/dns/bind lib/dns/lookup lib/dns",
 		"github.com/go-acme/lego":                  "lib/site/acme",
 		"github.com/adhocore/gronx":                "lib/site/crontab",

@@ -18,8 +18,8 @@ import (
 )
 
 // serverProgram matches the programs that outlive their starter by design, and that systemd would stop on a real
-// server: running commands, the daemons of sites, HAProxy, and the servers that a tool starts when its reload fails.
-var serverProgram = input.Pattern(`/(iwx-(attempt|job|sited)|apache2|nginx|haproxy|php-fpm[\d.]*|varnishd|dovecot)( \(deleted\))?$` +
+// server: running commands, the daemons of sites, relays, HAProxy, and the servers that a tool starts when its reload fails.
+var serverProgram = input.Pattern(`/(iwx-(attempt|job|relay|sited)|apache2|nginx|haproxy|php-fpm[\d.]*|varnishd|dovecot)( \(deleted\))?$` +
 	`|^/usr/lib/(postfix|dovecot)/`)
 
 // scope tells the processes of one script from all others.

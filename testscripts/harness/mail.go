@@ -55,7 +55,10 @@ data_directory = ROOT/data
 inet_protocols = ipv4
 myhostname = mail.example
 mydestination =
-mynetworks = 127.0.0.0/8
+# the manager, and an office
+mynetworks = 127.0.0.1 127.0.0.51
+# Without a queue, it also rejects mail that may be relayed, but with another message.
+smtpd_recipient_restrictions = reject
 smtpd_peername_lookup = no
 alias_maps =
 maillog_file = ROOT/var/log/mail.log

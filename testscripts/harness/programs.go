@@ -98,7 +98,7 @@ type withHelpers struct{ m *testing.M }
 
 func (w withHelpers) Run() int {
 	// Site users run iwx-sited as their relay, so they must be able to reach it.
-	err := errors.Join(testenv.Build(toolsDir(), "iwx-attempt", "iwx-job", "iwx-sited"), wrapRestic(), openUp(toolsDir()))
+	err := errors.Join(testenv.Build(toolsDir(), "iwx-attempt", "iwx-job", "iwx-relay", "iwx-sited"), wrapRestic(), openUp(toolsDir()))
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1

@@ -2,6 +2,7 @@ package harness
 
 import (
 	"bufio"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/dbus"
 	godbus "github.com/godbus/dbus/v5"
+	"golang.org/x/sys/unix"
 )
 
 // lateSystemd stands in for an overloaded systemd on the servers of slow-systemd.txtar, which have files, processes
@@ -199,7 +201,7 @@ func (s *initSystem) start(name string) error {
 	}
 
 	// The process says that it is ready, sd_notify(3).
-	socket := "/run/systemd/notify-" + name
+	socket := "/run/systemd/notify-" + rand.Text() // At a restart, the previous one may still be open.
 	notify, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 	if err != nil {
 		return err
@@ -267,6 +269,15 @@ func (s *initSystem) run(name string, argv []string, account string, env ...stri
 			return nil, err
 		}
 		u.cmd.SysProcAttr.Credential = &syscall.Credential{Uid: uint32(uid), Gid: uint32(uid)}
+		settings := readUnit(name)
+		if settings["AmbientCapabilities"] == "CAP_NET_RAW" {
+			u.cmd.SysProcAttr.AmbientCaps = []uintptr{unix.CAP_NET_RAW}
+		}
+		if dir := settings["RuntimeDirectory"]; dir != "" {
+			if err := os.Chown("/run/"+dir, int(uid), int(uid)); err != nil {
+				return nil, err
+			}
+		}
 	}
 	if err := u.cmd.Start(); err != nil {
 		return nil, err

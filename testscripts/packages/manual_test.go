@@ -15,7 +15,7 @@ func TestManual(t *testing.T) {
 	dir := t.TempDir()
 	run(t, "sh", "-c", `SOURCE_DATE_EPOCH=1799020800 packaging/manual "$0" && gzip -n "$0"/man?/*`, dir)
 	for page, names := range map[string]string{
-		"IWX-HELPERS(8)": "iwx-acme iwx-api iwx-attempt iwx-job iwx-sited",
+		"IWX-HELPERS(8)": "iwx-acme iwx-api iwx-attempt iwx-job iwx-relay iwx-sited",
 		"IWX-SITES(7)":   "iwx-proxy iwx-site-create iwx-site-logs iwx-site-repair",
 		"IWX-LIMITS(7)":  "iwx-isolation",
 		"IWX-MIGRATE(7)": "iwx-site-import",

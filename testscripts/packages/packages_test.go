@@ -89,7 +89,7 @@ func files(t *testing.T, zsh string) (want []string) {
 	add := func(mode, dir, name string) { want = append(want, mode+" "+dir+"/"+name) }
 	for _, name := range names(t, "cmd") {
 		dir := "/usr/sbin"
-		if slices.Contains([]string{"iwx-acme", "iwx-api", "iwx-attempt", "iwx-job", "iwx-sited"}, name) {
+		if slices.Contains([]string{"iwx-acme", "iwx-api", "iwx-attempt", "iwx-job", "iwx-relay", "iwx-sited"}, name) {
 			dir = "/usr/libexec/iwx"
 		} else {
 			add(plain, "/usr/share/bash-completion/completions", name)

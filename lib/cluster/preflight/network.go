@@ -147,8 +147,8 @@ func (h Host) openPorts(ctx context.Context) (ports []string) {
 				continue
 			}
 			services = append(services, service.Port)
-			if port := service.ProxyPort(); port != 0 && h.Role == Node { // where HAProxy connects to it
-				services = append(services, port)
+			if h.Role == Node { // HAProxy connects to its relay.
+				services = append(services, service.ProxyPort())
 			}
 		}
 		if h.DNS.Provider != "none" && h.usage().Zones {

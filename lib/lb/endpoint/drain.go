@@ -11,7 +11,6 @@ import (
 
 	"iwx/lib/lb"
 	"iwx/lib/lb/pulse"
-	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -37,11 +36,10 @@ func (f Files) Drained() (drained map[string]int, unasked []string) {
 		if err != nil {
 			return nil, nil
 		}
-		named := lists.Filter(lb.Proxiable(), func(known lb.Service) bool { return known.Port == s.Addr.Port() })
-		ports, sum := append(lb.ProxyPorts(named), s.Addr.Port()), 0
+		sum := 0
 		for at, n := range open {
 			// Visitors may also arrive at a virtual IP, or in the other address family.
-			if slices.Contains(ports, at.Port()) && (at.Addr() == s.Addr.Addr() || !at.Addr().IsLoopback()) {
+			if at.Port() == s.Addr.Port() && (at.Addr() == s.Addr.Addr() || !at.Addr().IsLoopback()) {
 				sum += n
 			}
 		}

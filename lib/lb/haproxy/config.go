@@ -117,6 +117,9 @@ func serverValues(addr netip.AddrPort, v lb.Virtual, real lb.Real) string {
 	if v.Proxy || real.Proxy {
 		text += " send-proxy-v2"
 	}
+	if real.Proxy && v.RelayKey != "" {
+		text += " proxy-v2-options unique-id"
+	}
 	return text
 }
 

@@ -341,6 +341,8 @@ func (c *Checker) step(w *watchedTarget, o finishedProbe) (t Target, before, aft
 	switch {
 	case !w.endProbe(o.probe) || c.watches[t.ID] != w:
 		return t, before, before // nobody waits for it any more
+	case t.Awaited && before.State == Unknown:
+		return t, before, before
 	case o.level == Connect && o.Outcome.Up() && t.Check.Level != Connect:
 		return t, before, before // the answer to a connect probe shows nothing about the service
 	case o.number > 0 && o.number < w.answered && !o.Outcome.Up() && !o.Outcome.Hard():

@@ -33,6 +33,8 @@ type dialog struct {
 	addr  string // of the service, for a Host field
 	now   func() time.Time
 
+	fields []byte // of the PROXY header, after the addresses
+
 	input    *io.LimitedReader // what may still be read from the service
 	text     *bufio.Reader
 	expected string // "greeting", "answer to EHLO"; never ""
@@ -42,10 +44,10 @@ type dialog struct {
 
 // newDialog begins a conversation on a connection to the target.
 func newDialog(conn net.Conn, t Target, now func() time.Time) *dialog {
-	d := &dialog{check: t.Check, now: now, addr: t.Addr.String()}
+	d := &dialog{check: t.Check, now: now, addr: t.Addr.String(), fields: relayFields(t)}
 
 	// The Host field has the port only if it is not the usual one (RFC 9110 §7.2).
-	usual := t.Check.Kind == HTTP && t.Addr.Port() == 80 || t.Check.Kind == HTTPS && t.Addr.Port() == 443
+	usual := t.Check.Kind == HTTP && t.Addr.Port() == 80 || t.Check.Kind == HTTPS && t.Addr.Port() == 443 || t.RelayKey != ""
 	switch addr := t.Addr.Addr(); {
 	case t.Check.Host != "":
 		d.addr = t.Check.Host
@@ -86,7 +88,7 @@ func (d *dialog) expect(what string) {
 // protocol begins with one.
 func (d *dialog) open() error {
 	if d.check.Proxy {
-		if _, err := d.conn.Write(proxyHeader(d.conn)); err != nil {
+		if _, err := d.conn.Write(proxyHeader(d.conn, d.fields)); err != nil {
 			return d.failed(err)
 		}
 	}
@@ -98,15 +100,41 @@ func (d *dialog) open() error {
 
 // proxyHeader returns a header of version 2 with the connection's own addresses ("The PROXY protocol", §2.2). The command
 // LOCAL means the same, but Apache 2.4.68 and earlier refuse it.
-func proxyHeader(conn net.Conn) []byte {
+func proxyHeader(conn net.Conn, fields []byte) []byte {
 	from, _ := netip.ParseAddrPort(conn.LocalAddr().String())
 	to, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
-	kind := "\x21\x11\x00\x0c" // command PROXY, TCP over IPv4, the length of the rest
+	kind := "\x21\x11" // command PROXY, TCP over IPv4
 	if from.Addr().Is6() {
-		kind = "\x21\x21\x00\x24"
+		kind = "\x21\x21"
 	}
-	header := slices.Concat([]byte("\r\n\r\n\x00\r\nQUIT\n"+kind), from.Addr().AsSlice(), to.Addr().AsSlice())
-	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(header, from.Port()), to.Port())
+	rest := slices.Concat(from.Addr().AsSlice(), to.Addr().AsSlice())
+	rest = binary.BigEndian.AppendUint16(rest, from.Port())
+	rest = binary.BigEndian.AppendUint16(rest, to.Port())
+	return appendWithLength([]byte("\r\n\r\n\x00\r\nQUIT\n"+kind), append(rest, fields...))
+}
+
+// relayFields returns the fields of the header that a target's relay needs.
+func relayFields(t Target) (fields []byte) {
+	if t.RelayKey != "" {
+		fields = appendWithLength(append(fields, KeyField), []byte(t.RelayKey))
+	}
+	if t.AsksRelay {
+		fields = appendWithLength(append(fields, AskField), nil)
+	}
+	return fields
+}
+
+func appendWithLength(message, value []byte) []byte {
+	return append(binary.BigEndian.AppendUint16(message, uint16(len(value))), value...)
+}
+
+// askRelay fails unless the relay answers that its service accepts connections.
+func (d *dialog) askRelay() error {
+	if err := d.send("answer of the relay", string(proxyHeader(d.conn, d.fields))); err != nil {
+		return err
+	}
+	_, err := d.readLine()
+	return err
 }
 
 // send sends text, and begins to wait for something.

@@ -69,7 +69,20 @@ type Target struct {
 
 	// Program groups the ports of one mail server, which take turns at being probed. "" if it is checked alone.
 	Program string
+
+	// These are set if Addr is a port of package relay.
+	RelayKey  string // admits the check
+	AsksRelay bool   // the check only connects, so the relay has to say whether the service accepts connections
+	Awaited   bool   // the relay has not been set up yet, so no result counts as the first
 }
+
+// What iwx adds to version 2 of the PROXY protocol, between its balancer and its relay.
+const (
+	KeyField = 0x05 // has the cluster's key; PP2_TYPE_UNIQUE_ID is the only field that HAProxy 2.4 can fill in
+	AskField = 0xE0 // asks whether the service can be reached, in place of a connection to it
+
+	Reachable = "ok\n" // the relay's answer if so
+)
 
 // Outcome is the outcome of a probe.
 type Outcome string

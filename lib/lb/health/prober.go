@@ -60,17 +60,23 @@ func (p *Prober) probe(ctx context.Context, t Target) (warning string, err error
 		return "", notConnected(err, t.Check.Connect)
 	}
 	defer conn.Close()
-	if t.Check.Level == Connect {
+	if t.isHandshakeOnly() {
 		return "", nil
 	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	d := newDialog(conn, t, p.Now)
+	if t.AsksRelay {
+		return "", d.askRelay()
+	}
 	if err := d.open(); err != nil {
 		return "", err
 	}
 	err = d.converse()
 	return d.warning, err
 }
+
+// isHandshakeOnly reports whether only the server's kernel answers the probe.
+func (t Target) isHandshakeOnly() bool { return t.Check.Level == Connect && !t.AsksRelay }
 
 // rawSocket is a connection that was made without package net. With hundreds of connections a
 // second, that saves a third of the work. And net reports a timeout for an answer that came
@@ -107,7 +113,7 @@ func connect(ctx context.Context, t Target, until time.Time) (net.Conn, error) {
 		return nil, err
 	}
 	file := os.NewFile(uintptr(fd), t.Name)
-	if t.Check.Level == Connect {
+	if t.isHandshakeOnly() {
 		err = sockets.KernelOnly(fd)
 	} else {
 		err = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1)

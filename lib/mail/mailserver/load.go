@@ -137,10 +137,10 @@ func openConnections(listen []string) connections {
 	return open
 }
 
-// count returns the number of connections to some ports, and to their twins for the PROXY protocol.
+// count returns the number of connections to some ports.
 func (open connections) count(ports ...uint16) (count int) {
 	for _, port := range ports {
-		count += len(open[port]) + len(open[lb.Service{Port: port}.ProxyPort()])
+		count += len(open[port])
 	}
 	return count
 }

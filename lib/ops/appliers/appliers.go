@@ -14,6 +14,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/converge/firewall"
 	"iwx/lib/desired"
+	"iwx/lib/lb/relay"
 	"iwx/lib/local"
 	dnsops "iwx/lib/ops/dns"
 	mailops "iwx/lib/ops/mail"
@@ -85,7 +86,7 @@ func Lasting(ctx context.Context, s *local.Server) ([]converge.Item, error) {
 	if err != nil {
 		return nil, err
 	}
-	kinds := []string{firewall.Kind, cluster.KindWeb, siteitem.KindClientAddress, siteitem.KindLocalhost, siteitem.KindPasswords}
+	kinds := []string{firewall.Kind, relay.Kind, cluster.KindWeb, siteitem.KindClientAddress, siteitem.KindLocalhost, siteitem.KindPasswords}
 	return lists.Filter(saved.Begun, func(item converge.Item) bool { return slices.Contains(kinds, item.Kind) }), nil
 }
 

@@ -14,7 +14,6 @@ import (
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
-	"iwx/lib/lb/pulse"
 	"iwx/lib/local"
 	"iwx/lib/sys/lists"
 )
@@ -40,7 +39,7 @@ func memberAppliers(s *local.Server, now func() time.Time) []desired.Applier {
 	copier := statebackup.Copier{Shelf: s.Shelf(), Now: now, Fetch: fetchBackup}
 	return []desired.Applier{
 		{Kind: cluster.KindManager, Applier: &managerApplier{server: s, now: now}},
-		{Kind: desired.KindWatch, Applier: desired.Passive[pulse.Watch]{}},
+		desired.WatchApplier(),
 		{Kind: alert.Kind, Applier: desired.Passive[alert.Spec]{}},
 		{Kind: statebackup.CopyKind, Applier: copier, Limit: copyLimit},
 	}

@@ -6,6 +6,8 @@ import (
 	"iwx/lib/converge/firewall"
 	"iwx/lib/desired"
 	"iwx/lib/lb/endpoint"
+	"iwx/lib/lb/relay"
+	"iwx/lib/lb/relay/relayhost"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/sys/command"
@@ -13,11 +15,12 @@ import (
 	"iwx/lib/sys/systemd"
 )
 
-// networkAppliers returns the appliers of the health endpoint, the firewall and the virtual IPs. Below another root
-// directory, the machine is not changed, and an administrator starts the endpoint by hand.
+// networkAppliers returns the appliers of the health endpoint, the relay, the firewall and the virtual IPs. Below
+// another root directory, the machine is not changed, and an administrator starts the endpoint by hand.
 func networkAppliers(s *local.Server) []desired.Applier {
 	health := &endpoint.Applier{Files: endpoint.Files(s.Health)}
 	list := []desired.Applier{{Kind: endpoint.Kind, Applier: health, Limit: desired.UnitsLimit}}
+	list = append(list, desired.Applier{Kind: relay.Kind, Applier: relayhost.Applier{Paths: s.Paths}, Limit: desired.UnitsLimit})
 	if s.Sandboxed() {
 		return list
 	}

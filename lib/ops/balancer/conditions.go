@@ -2,6 +2,7 @@ package balancer
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -165,6 +166,8 @@ func (l Member) Condition() condition.Condition {
 		Since: l.Since(), Detail: l.Trouble(), Hint: "iwx-node show {node}",
 	}
 	switch {
+	case l.isBlocked() && c.State != stateUnready:
+		c.Hint = FirewallHint(l.BlockedPort)
 	case l.Verdict.State == health.Down && c.State != stateUnready && l.Verdict.Last.Silent():
 		c.Hint = nodestatus.SilentHint
 	case l.Verdict.State == health.Down && c.State != stateUnready:
@@ -201,5 +204,19 @@ func (l Member) Trouble() string {
 	if state := l.state(); l.Reason != "" && state != stateUp && state != stateStarting {
 		return l.Reason
 	}
+	if l.isBlocked() {
+		return fmt.Sprintf("a firewall blocks port %d, where its relay listens", l.BlockedPort.Port)
+	}
 	return l.Verdict.Last.Reason
+}
+
+// isBlocked reports whether a firewall is why the server's check fails.
+func (l Member) isBlocked() bool {
+	return l.BlockedPort.Port != 0 && l.BlockedPort.Port == l.Addr.Port()
+}
+
+// FirewallHint returns the rule that a server needs for its relay.
+func FirewallHint(blocked lb.BlockedPort) string {
+	return fmt.Sprintf("on {nodes} and at your provider, allow TCP port %d from %s; with ufw: ufw allow from %[2]s to any port %[1]d proto tcp",
+		blocked.Port, blocked.From)
 }

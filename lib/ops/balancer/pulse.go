@@ -78,6 +78,7 @@ func (b *balancer) view() lb.View {
 		if known && b.Now().Sub(last.at) < staleAfter {
 			s.Unfit = cmp.Or(s.Unfit, w.setup.MissingVIP(s, &last.pulse))
 			s.Broken, s.Busy, s.Pulse = last.pulse.Broken, last.pulse.Busy, &last.pulse
+			s.PulseAt = last.at
 		}
 	}
 	return lb.View{Setup: w.setup, Sites: w.sites, Servers: servers, Verdicts: b.checker.Verdicts(), SharePorts: w.config.LB.SharePorts && !b.Sandboxed()}

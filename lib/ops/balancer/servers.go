@@ -13,6 +13,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/lb"
+	"iwx/lib/lb/relay"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer/client"
@@ -65,16 +66,8 @@ func Servers(ctx context.Context, s *local.Server, mounts []converge.MountHealth
 		eligibility := desired.Eligible(items, applied, mounts, baseline)
 		server.Unready, server.Unfit = eligibility.Unready, eligibility.Unfit
 
-		// List the services that expect the PROXY protocol, by the profile and the server's report. The
-		// server may have applied an older profile: the checks find out whether it works. An external
-		// balancer has its own list of ports. LoadTraffic does not know what a node's version supports, but the
-		// report shows it.
-		for _, item := range slices.Concat(doc.Items, doc.Unknown) {
-			if status != nil && item.Kind == siteitem.KindClientAddress && !known.Balancing.External && slices.ContainsFunc(status.Items, func(r converge.Result) bool {
-				return r.String() == item.String() && r.State == converge.StateOK && !r.Removal
-			}) {
-				server.Proxied = append(server.Proxied, item.Name)
-			}
+		if !known.Balancing.External { // An external balancer has its own list of ports.
+			server.Relay, server.Proxied = relayOf(doc, applied), proxiedServices(doc, status)
 		}
 		list = append(list, server)
 	}
@@ -86,6 +79,7 @@ func Servers(ctx context.Context, s *local.Server, mounts []converge.MountHealth
 		if n := &nodes[i]; n.Membership == cluster.Member && (n.Name != id.Name || n.Address != id.Address) {
 			add(lb.Server{ID: n.ID, Name: n.Name, Addrs: known.BalancedAt(n.Address), Outdated: outdated(n, lastSite)}, documents[n.ID], n.Status.Profile, n.Status.Mounts, n.Baseline)
 			added := &list[len(list)-1]
+			added.Older = !known.HasRelay(n.ID)
 			if testsPaths(s, &known.Balancing) {
 				added.Blocked = blocked(paths, &known.Balancing, added, n.SilentSince.IsZero())
 			}
@@ -99,6 +93,53 @@ func Servers(ctx context.Context, s *local.Server, mounts []converge.MountHealth
 		}
 	}
 	return list, nil
+}
+
+// relayOf returns lb.Server.Relay, from a server's profile and its report on that.
+func relayOf(doc converge.Document, status *converge.Status) lb.Relay {
+	spec := converge.SpecOf[relay.Spec](doc.Items, relay.Kind)
+	found := lb.Relay{Ports: spec.Ports, Key: spec.Key}
+	isRelay := func(kind string) bool { return kind == relay.Kind }
+	for _, result := range cmp.Or(status, &converge.Status{}).Unapplied(doc.Items, isRelay) {
+		if !result.Removal {
+			found.Fault = "its relay is not running: " + cmp.Or(result.Error, "it has not been set up yet")
+		}
+	}
+	return found
+}
+
+// proxiedServices returns lb.Server.Proxied: the items that a server has applied, and those that it has to keep because
+// its relay cannot run. The server may have applied an older profile: the checks find out whether it works. LoadTraffic
+// does not know all that a node's version supports, but the report shows it.
+func proxiedServices(doc converge.Document, status *converge.Status) (names []string) {
+	if status == nil {
+		return nil
+	}
+	items := slices.Concat(doc.Items, doc.Unknown)
+	for _, result := range status.Items {
+		if result.Kind != siteitem.KindClientAddress {
+			continue
+		}
+		isApplied := func(item converge.Item) bool {
+			if item.String() != result.String() || result.State != converge.StateOK {
+				return false
+			}
+			return item.Name != "http" || item.Digest() == result.Digest && trustsManager(item, doc)
+		}
+		isKept := result.Removal && result.Name != "http"
+		if isKept || !result.Removal && slices.ContainsFunc(items, isApplied) {
+			names = append(names, result.Name)
+		}
+	}
+	return names
+}
+
+// trustsManager reports whether an item has the web server trust the addresses from which the relay's clients come. It may
+// exist only for a CDN.
+func trustsManager(item converge.Item, doc converge.Document) bool {
+	var web siteitem.ClientAddress
+	managers := converge.SpecOf[relay.Spec](doc.Items, relay.Kind).Managers
+	return item.Decode(&web) == nil && len(managers) > 0 && slices.Contains(web.Balancers, managers[0])
 }
 
 // outdated returns lb.Server.Outdated. A node that replays the queue has the sites soon, and goes on.

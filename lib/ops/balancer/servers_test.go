@@ -123,7 +123,7 @@ func TestManageSieveIsProxied(t *testing.T) {
 	servers, err := Servers(ctx, s, nil)
 	must(t, err)
 	for i, want := range []bool{true, true, false} {
-		if slices.Contains(servers[i].Proxied, "sieve") != want {
+		if (slices.Contains(servers[i].Proxied, "sieve") || slices.Contains(servers[i].Relay.Ports, 4190)) != want {
 			t.Errorf("%s has PROXY ports for %q", servers[i].Name, servers[i].Proxied)
 		}
 	}

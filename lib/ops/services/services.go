@@ -23,6 +23,8 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/dns/dnsitem"
 	"iwx/lib/lb/endpoint"
+	"iwx/lib/lb/relay"
+	"iwx/lib/lb/relay/relayhost"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailitem"
@@ -69,6 +71,7 @@ func (s server) byKind() map[string]func() []service {
 		dnsitem.Kind:           s.zones,
 		storage.KindExport:     s.exports,
 		endpoint.Kind:          s.endpoint,
+		relay.Kind:             s.relay,
 		failover.KindCorosync:  s.corosync,
 		siteitem.KindLocalhost: s.localhost,
 		siteitem.KindHostKeys:  s.hostKeys,
@@ -228,6 +231,10 @@ func (s server) exports() []service {
 
 func (s server) endpoint() []service {
 	return []service{{units: []string{endpoint.Unit}, loss: "the external balancer considers this server down"}}
+}
+
+func (s server) relay() []service {
+	return []service{{units: []string{relayhost.Unit}, loss: "this server gets no clients from the balancer"}}
 }
 
 func (s server) corosync() []service {

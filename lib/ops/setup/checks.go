@@ -18,8 +18,10 @@ import (
 	"iwx/lib/cluster/preflight/siteprobes"
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/cluster/standby"
+	"iwx/lib/converge"
 	"iwx/lib/converge/storage"
 	"iwx/lib/dns/dnsitem"
+	"iwx/lib/lb/relay"
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/command"
@@ -84,16 +86,15 @@ func (here *Host) Preflight(role preflight.Role, quorum netip.Addr, manager neti
 			switch item.Kind {
 			case dnsitem.Kind:
 				s.DNS.Provider = "bind"
+			case relay.Kind:
+				spec := converge.SpecOf[relay.Spec]([]converge.Item{item}, relay.Kind)
+				s.Checkers = appendSingle(s.Checkers, slices.Concat(spec.Managers, spec.Proxies))
 			case siteitem.KindClientAddress:
 				var spec siteitem.ClientAddress
 				if err := json.Unmarshal(item.Spec, &spec); err != nil {
 					return nil, err
 				}
-				for _, p := range spec.Balancers {
-					if p.IsSingleIP() && !slices.Contains(s.Checkers, p.Addr()) {
-						s.Checkers = append(s.Checkers, p.Addr())
-					}
-				}
+				s.Checkers = appendSingle(s.Checkers, spec.Balancers)
 			}
 		}
 	}
@@ -103,6 +104,16 @@ func (here *Host) Preflight(role preflight.Role, quorum netip.Addr, manager neti
 		probes = append(probes, here.managerProbes(manager)...)
 	}
 	return preflight.Run(here.Ctx, probes, limitFor(s)), nil
+}
+
+// appendSingle adds the networks that are a single address to a list, unless it has them.
+func appendSingle(list []netip.Addr, networks []netip.Prefix) []netip.Addr {
+	for _, network := range networks {
+		if network.IsSingleIP() && !slices.Contains(list, network.Addr()) {
+			list = append(list, network.Addr())
+		}
+	}
+	return list
 }
 
 // managerProbes returns the probes of a manager that this server has not joined yet: whether it

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -13,7 +12,6 @@ import (
 	"time"
 
 	"iwx/lib/lb"
-	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
@@ -21,137 +19,35 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// postfix is Postfix, for one service. put adds an entry to master.cf(5) like the one for ordinary
-// clients. Postfix accepts the PROXY protocol from everybody who reaches the port, and they can claim
-// any address. So mynetworks is empty there: no address is allowed to relay.
+// postfix is Postfix. For a service, master.cf(5) may have a former entry for the PROXY protocol.
 type postfix struct {
+	former
 	root, service string
 }
 
-// proxiedOptions are at the end of the entries that put makes.
+// proxiedOptions are at the end of those entries.
 const proxiedOptions = " -o smtpd_upstream_proxy_protocol=haproxy -o mynetworks="
 
 func (p postfix) String() string { return "postfix" }
 
 func (p postfix) config() string { return filepath.Join(p.root, "/etc/postfix") }
 
-// serves reports whether Postfix is installed and provides the service with smtpd(8): postscreen(8)
-// cannot run twice. It returns true if the configuration is broken, so that put reports that.
-func (p postfix) serves(ctx context.Context) bool {
-	if _, err := exec.LookPath("postconf"); err != nil || !atomicfile.Exists(filepath.Join(p.config(), "master.cf")) {
-		return false
-	}
-	entries, err := p.entries(ctx)
-	return err != nil || p.plain(entries) != nil || len(p.ours(entries)) > 0
-}
-
-// Columns of an entry in master.cf.
-const (
-	nameColumn    = 0
-	typeColumn    = 1
-	commandColumn = 7
-)
-
-// entries returns the words of each entry in master.cf.
-func (p postfix) entries(ctx context.Context) (list [][]string, err error) {
-	out, err := command.Output(ctx, "postconf", "-c", p.config(), "-M")
-	for line := range strings.Lines(out) {
-		words := strings.Fields(line)
-		if strings.HasPrefix(line, " ") && len(list) > 0 {
-			list[len(list)-1] = append(list[len(list)-1], words...)
-		} else if len(words) >= 8 {
-			list = append(list, words)
-		}
-	}
-	return list, err
-}
-
-// plain returns the words of the entry in master.cf with which smtpd(8) serves ordinary clients of this
-// service, or nil.
-func (p postfix) plain(entries [][]string) []string {
-	service, _ := lb.Lookup(p.service)
-	names := []string{p.service, fmt.Sprint(service.Port)}
-	if p.service == "submissions" {
-		names = append(names, "smtps") // its name before RFC 8314
-	}
-	i := slices.IndexFunc(entries, func(e []string) bool {
-		port := e[nameColumn][strings.LastIndex(e[nameColumn], ":")+1:] // of PORT or HOST:PORT
-		return e[typeColumn] == "inet" && slices.Contains(names, port) && e[commandColumn] == "smtpd"
-	})
-	if i < 0 {
-		return nil
-	}
-	return entries[i]
-}
-
-// ours returns the names of the entries that put has made, for any spec.
-func (p postfix) ours(entries [][]string) (names []string) {
-	service, _ := lb.Lookup(p.service)
-	for _, e := range entries {
-		if strings.HasSuffix(e[nameColumn], fmt.Sprint(":", service.ProxyPort())) && strings.HasSuffix(strings.Join(e, " "), proxiedOptions) {
-			names = append(names, e[nameColumn])
-		}
-	}
-	return names
-}
-
-// entry returns the entry that put makes from the plain one.
-func entry(addr netip.AddrPort, plain []string) string {
-	return addr.String() + " " + strings.Join(plain[1:], " ") + proxiedOptions
-}
-
-// differs reports whether put would change master.cf. That should have exactly one entry for the PROXY
-// protocol, made from the entry for ordinary clients, or none if there is no such entry.
-func (p postfix) differs(ctx context.Context, spec siteitem.ClientAddress) (bool, error) {
-	entries, err := p.entries(ctx)
-	if err != nil {
-		return false, err
-	}
-	plain, ours := p.plain(entries), p.ours(entries)
-	if plain == nil {
-		return len(ours) > 0, nil
-	}
-	want := entry(spec.Listen, plain)
-	exists := slices.ContainsFunc(entries, func(e []string) bool { return strings.Join(e, " ") == want })
-	return !exists || len(ours) != 1, nil
-}
-
-// put replaces the entry for the PROXY protocol in master.cf with one at spec.Listen, or removes it if
-// Postfix does not provide the service. Before it adds the first one, it checks that the port is free. It
-// uses postconf(1), which does not change a broken file.
-func (p postfix) put(ctx context.Context, spec siteitem.ClientAddress) (changed bool, err error) {
-	entries, err := p.entries(ctx)
-	if err != nil {
-		return false, err
-	}
-	plain, ours := p.plain(entries), p.ours(entries)
-	if plain == nil {
-		return len(ours) > 0, p.drop(ctx)
-	}
-	if len(ours) == 0 {
-		master, err := p.master(ctx)
-		if err == nil {
-			err = checkVacant(ctx, spec.Listen, master)
-		}
-		if err != nil {
-			return false, err
-		}
-	}
-	if err := p.drop(ctx); err != nil {
-		return true, err
-	}
-	_, err = command.Output(ctx, "postconf", "-c", p.config(), "-M", spec.Listen.String()+"/inet="+entry(spec.Listen, plain))
-	return true, err
-}
-
-// drop removes the entries for the PROXY protocol.
+// drop removes the service's entries for the PROXY protocol.
 func (p postfix) drop(ctx context.Context) error {
-	entries, err := p.entries(ctx)
+	if _, err := exec.LookPath("postconf"); err != nil || !atomicfile.Exists(filepath.Join(p.config(), "master.cf")) {
+		return nil // It is not installed.
+	}
+	entries, err := command.Output(ctx, "postconf", "-c", p.config(), "-M")
 	if err != nil {
 		return err
 	}
-	for _, name := range p.ours(entries) {
-		if _, err := command.Output(ctx, "postconf", "-c", p.config(), "-MX", name+"/inet"); err != nil {
+	service, _ := lb.Lookup(p.service)
+	for line := range strings.Lines(entries) {
+		words := strings.Fields(line)
+		if !strings.HasSuffix(strings.Join(words, " "), proxiedOptions) || !strings.HasSuffix(words[0], fmt.Sprint(":", service.ProxyPort())) {
+			continue
+		}
+		if _, err := command.Output(ctx, "postconf", "-c", p.config(), "-MX", words[0]+"/inet"); err != nil {
 			return err
 		}
 	}

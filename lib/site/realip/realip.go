@@ -1,20 +1,11 @@
-// Package realip tells the services of a server the addresses of their clients where a balancer
-// connects as a proxy. Without it, logs and limits for each address only see the balancer.
-//
-// Web servers read the address of HTTP without TLS from X-Forwarded-For. All other services read it
-// from a header of the PROXY protocol, at a port of their own for that. They believe only balancers,
-// so that nobody else can claim an address.
-//
-// HAProxy can reach a server at the ordinary port too, and takes that while the port for the header
-// does not work (lb.Server.ways). So balancing never waits for this package.
+// Package realip configures what a web server does with the addresses of its clients: whose X-Forwarded-For it trusts,
+// whom it refuses, and who may check it. Behind a balancer, package relay restores those addresses for all services.
 package realip
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -27,8 +18,6 @@ import (
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
-	"iwx/lib/sys/sockets"
 )
 
 // program is a program that provides a service on this server. It uses changes of put and drop after
@@ -50,6 +39,10 @@ type Applier struct {
 	Root    string                                               // "" for the server itself
 	Pending string                                               // directory with a file for each program that has yet to reload
 	Lock    func(ctx context.Context) (unlock func(), err error) // keeps others from changing the configurations
+
+	// PrepareRelay fails if the server needs a relay that cannot run. Its programs then keep their own ports for the PROXY
+	// protocol; see former.go. It may be nil.
+	PrepareRelay func(ctx context.Context) error
 }
 
 // Check implements converge.Applier. It describes what Apply would do, or returns "" if each program of the
@@ -59,7 +52,7 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	if err := item.Decode(&spec); err != nil {
 		return "", err
 	}
-	programs, err := a.programs(ctx, item.Name)
+	programs, err := a.programs(item.Name)
 	if err != nil {
 		return "", err
 	}
@@ -100,6 +93,11 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 
 // Remove implements converge.Applier.
 func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
+	if isFormer(item.Name) && a.PrepareRelay != nil {
+		if err := a.PrepareRelay(ctx); err != nil {
+			return err
+		}
+	}
 	if err := a.changeAll(ctx, item, nil); err != nil {
 		return err
 	}
@@ -111,7 +109,7 @@ func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
 
 // changeAll calls change for each program of the item's service.
 func (a *Applier) changeAll(ctx context.Context, item converge.Item, spec *siteitem.ClientAddress) error {
-	programs, err := a.programs(ctx, item.Name)
+	programs, err := a.programs(item.Name)
 	if err != nil || len(programs) == 0 {
 		return err
 	}
@@ -166,7 +164,7 @@ func (a *Applier) isPending(item converge.Item, p program) bool {
 }
 
 // programs returns the programs that provide a service on this server.
-func (a *Applier) programs(ctx context.Context, service string) (list []program, err error) {
+func (a *Applier) programs(service string) (list []program, err error) {
 	switch service {
 	case siteitem.NameLoginLimit:
 		return []program{varnish{unit.On(a.Root, nil)}}, nil
@@ -175,22 +173,16 @@ func (a *Applier) programs(ctx context.Context, service string) (list []program,
 			switch {
 			case !s.Installed():
 			case service == "https":
-				list = append(list, webTLS{s})
+				list = append(list, formerWeb{Server: s})
 			default:
 				list = append(list, web{s, service})
 			}
 		}
 		return list, nil
 	case "smtp", "submission", "submissions":
-		if p := (postfix{a.Root, service}); p.serves(ctx) {
-			list = append(list, p)
-		}
-		return list, nil
+		return []program{postfix{root: a.Root, service: service}}, nil
 	case "pop3", "pop3s", "imap", "imaps", "sieve":
-		if d := (dovecot{a.Root, service}); d.serves(ctx) {
-			list = append(list, d)
-		}
-		return list, nil
+		return []program{dovecot{root: a.Root, service: service}}, nil
 	}
 	return nil, fault.Hint(fault.New(fault.Failed, "this version of iwx cannot configure client addresses for %s", service), "install the manager's version of iwx here")
 }
@@ -200,27 +192,3 @@ func ReloadPostfix(ctx context.Context, root string) error { return postfix{root
 
 // ReloadDovecot reloads the Dovecot below a root directory, if it runs.
 func ReloadDovecot(ctx context.Context, root string) error { return dovecot{root: root}.Reload(ctx) }
-
-// checkVacant fails if a program could not listen at addr, because another has the port or SELinux forbids
-// it. Some programs end when a reload gives them such an address. pid is the program's own process, which
-// may have the port already; 0 if there is none.
-func checkVacant(ctx context.Context, addr netip.AddrPort, pid int) error {
-	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", addr.String())
-	switch {
-	case errors.Is(err, syscall.EADDRINUSE):
-		if slices.ContainsFunc(sockets.Owners("/", "tcp", addr), func(p sockets.Program) bool { return p.PID == pid }) {
-			return nil
-		}
-		return fault.Hint(fault.New(fault.Failed, "another program uses port %d", addr.Port()), "ss -ltnp 'sport = :%d'", addr.Port())
-	case err != nil:
-		return err
-	}
-	if err := l.Close(); err != nil {
-		return err
-	}
-
-	if enforces, module := host.SELinux("/"); enforces && !module {
-		return fault.Hint(fault.New(fault.Failed, "SELinux does not allow listening on port %d", addr.Port()), "%s", host.InstallPolicy)
-	}
-	return nil
-}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -13,7 +12,6 @@ import (
 
 	"iwx/lib/converge"
 	"iwx/lib/site/siteitem"
-	"iwx/lib/sys/testenv"
 )
 
 // recorder is a program that records what Change does to it.
@@ -87,28 +85,6 @@ func TestChange(t *testing.T) {
 		err := apply(step.address)
 		if got := strings.Join(p.done, " "); got != step.done || (err != nil) != step.fails || a.isPending(httpItem(t, step.address), p) != step.pending {
 			t.Errorf("step %d: %q, %v, pending %v; want %+v", i+1, got, err, !step.pending, step)
-		}
-	}
-}
-
-// TestVacant: if another program uses the port, the error has a hint how to find it. The check
-// itself leaves the port free.
-func TestVacant(t *testing.T) {
-	at := testenv.FreePort(t, "127.0.0.1")
-	l, err := net.Listen("tcp", at.String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := checkVacant(t.Context(), at, 1); err == nil || !strings.Contains(err.Error(), "another program uses port") {
-		t.Errorf("%v", err)
-	}
-	if err := checkVacant(t.Context(), at, os.Getpid()); err != nil {
-		t.Errorf("the program has the port itself: %v", err)
-	}
-	l.Close()
-	for range 2 {
-		if err := checkVacant(t.Context(), at, 0); err != nil {
-			t.Error(err)
 		}
 	}
 }

@@ -11,8 +11,8 @@ import (
 
 // The kinds of items.
 const (
-	// KindClientAddress tells a service behind a proxy where to find the addresses of its clients. There is one item
-	// for each service, with the name that it has in package lb. Package realip applies them.
+	// KindClientAddress with the name "http" tells the web server whose X-Forwarded-For to trust. Servers of version
+	// 0.2.3387, which have no relay, also get one for each other service of package lb. Package realip applies them.
 	KindClientAddress = "client-address"
 
 	// KindSelfTest says what package selftest tests on a server.
@@ -50,10 +50,10 @@ const (
 
 // ClientAddress is the content of an item of KindClientAddress.
 type ClientAddress struct {
-	Listen      netip.AddrPort    `json:"listen,omitzero"`       // where the service expects the PROXY protocol; none for HTTP without TLS
+	Listen      netip.AddrPort    `json:"listen,omitzero"`       // up to 0.2.3387: where the service expects the PROXY protocol
 	Balancers   []netip.Prefix    `json:"balancers"`             // the proxies that the service trusts
 	CDN         []netip.Prefix    `json:"cdn,omitempty"`         // of "http": the networks whose headers name the visitor and the scheme
-	Passthrough bool              `json:"passthrough,omitempty"` // of "http": the balancers may also connect to port 443, without decrypting
+	Passthrough bool              `json:"passthrough,omitempty"` // of "http", up to 0.2.3387: the balancers may also connect to port 443, without decrypting
 	Secure      bool              `json:"secure,omitempty"`      // of NameDefaultHost: also at port 443
 	Dir         string            `json:"dir,omitempty"`         // of NameSelfTest: the directory of its page
 	Banned      firewall.Networks `json:"banned,omitempty"`      // of NameBans

@@ -14,8 +14,8 @@ const lastAddress = `(?:^|[ ,])(?|((?:[0-9]+[.]){3}[0-9]+)(?::[0-9]+)?|[[]?((?:[
 
 // BehindCDN is like Forwarded, but also takes the visitor's address and scheme from the headers of a CDN.
 //
-// Both web servers ignore X-Forwarded-For where they expect the PROXY protocol, and neither can change the scheme of a
-// request. The file therefore sets variables, which the sites' virtual hosts pass on to their applications.
+// Neither web server can change the scheme of a request, and one of version 0.2.3387 ignores X-Forwarded-For at port
+// 10443. The file therefore sets variables, which the sites' virtual hosts pass on to their applications.
 //
 // A balancer is trusted with the scheme only if it is in both lists, since others pass on the visitor's own header.
 func (s *Server) BehindCDN(balancers, cdn []netip.Prefix) Change {
@@ -32,6 +32,10 @@ map $iwx_remote:$iwx_last $iwx_visitor { "~^cdn:." $iwx_last; }
 map $iwx_peer:$iwx_hop:$http_x_forwarded_proto $iwx_secure { "~^(?:cdn:[a-z]*|lb:cdn):https(?:, *https)*$" on; }
 `, lastAddress, eachNetwork("%s cdn;\n", cdn), eachNetwork("%s lb;\n", balancers))
 		return c
+	}
+	// HAProxy appends the CDN's own address to the header. mod_remoteip skips a private one only for an internal proxy.
+	if len(balancers) == 0 {
+		balancers = lists.Filter(cdn, func(p netip.Prefix) bool { return p.Addr().IsPrivate() || p.Addr().IsLoopback() })
 	}
 	// mod_remoteip notes the trusted proxies that a request has passed, but not the internal ones.
 	return Change{Domain: forwardedFile, Text: clientsNotice + s.remoteIP() + "RemoteIPHeader X-Forwarded-For\n" +

@@ -11,24 +11,22 @@ import (
 	"iwx/lib/site/webconf"
 )
 
-// layout has the virtual hosts of a server, with the addresses at which each listens. In nginx, a block that includes
-// the file of Proxied counts as listening at that port even while the file is missing.
+// layout has the virtual hosts of a server, with the addresses at which each listens.
 type layout struct {
 	hosts   []*webconf.VirtualHost
-	lists   map[netip.AddrPort][]*webconf.VirtualHost // by address, in the server's order
+	lists   map[netip.AddrPort][]*webconf.VirtualHost // by address
 	sources []string                                  // the files and directories that were read
 }
 
-// readLayout returns the layout of the server. proxied is the address for the PROXY protocol, if there is one. The
-// layout has its sources even if there is an error.
-func (s *Server) readLayout(ctx context.Context, proxied netip.AddrPort) (*layout, error) {
-	// Apache lists the addresses of the sites itself, and it would take long to read them.
+// readLayout returns the layout of the server. It has its sources even if there is an error.
+func (s *Server) readLayout(ctx context.Context) (*layout, error) {
+	// Apache lists its virtual hosts itself, and it would take long to read those of the sites.
 	skip := func(file string) bool { return s.Syntax != "nginx" && s.isSiteFile(file) }
 	source := webconf.Source{Syntax: s.Syntax, File: s.belowRoot(s.config), Base: s.belowRoot(s.family.Base), Ours: skip}
 	hosts, sources, err := webconf.VirtualHosts(source)
 	l := &layout{lists: map[netip.AddrPort][]*webconf.VirtualHost{}, sources: slices.DeleteFunc(sources, s.isSiteFile)}
 	if s.Syntax == "nginx" {
-		l.addNginx(hosts, s.File(proxiedFile), proxied)
+		l.addNginx(hosts)
 		return l, err
 	}
 
@@ -37,7 +35,7 @@ func (s *Server) readLayout(ctx context.Context, proxied netip.AddrPort) (*layou
 	if err != nil {
 		return l, err
 	}
-	l.addApache(dump, hosts)
+	l.addApache(dump)
 	return l, nil
 }
 
@@ -46,30 +44,18 @@ func (s *Server) isSiteFile(file string) bool {
 	return domainOf(filepath.Base(file)) != "" && filepath.Dir(file) == s.belowRoot(s.sites)
 }
 
-// addNginx adds the server blocks of nginx. Those that include file listen at proxied.
-func (l *layout) addNginx(hosts []*webconf.VirtualHost, file string, proxied netip.AddrPort) {
+// addNginx adds the server blocks of nginx.
+func (l *layout) addNginx(hosts []*webconf.VirtualHost) {
 	l.hosts = hosts
 	for _, h := range hosts {
-		h.Listens = slices.DeleteFunc(h.Listens, func(listen webconf.Listen) bool { return listen.File == file })
-		if proxied.IsValid() && h.Includes(file) {
-			h.Listens = append(h.Listens, webconf.Listen{At: proxied, File: file})
-		}
-		for _, listen := range h.Listens {
-			if listen.Default {
-				l.lists[listen.At] = slices.Insert(l.lists[listen.At], 0, h)
-			} else {
-				l.lists[listen.At] = append(l.lists[listen.At], h)
-			}
+		for _, at := range h.Listens {
+			l.lists[at] = append(l.lists[at], h)
 		}
 	}
 }
 
-// addApache adds the virtual hosts in the list that httpd -S prints. known has the settings of those that iwx has read.
-func (l *layout) addApache(dump string, known []*webconf.VirtualHost) {
-	settings := map[string]*webconf.VirtualHost{}
-	for _, h := range known {
-		settings[h.Place] = h
-	}
+// addApache adds the virtual hosts in the list that httpd -S prints.
+func (l *layout) addApache(dump string) {
 	hosts := map[string]*webconf.VirtualHost{}
 	var at netip.AddrPort
 	for line := range strings.Lines(dump) {
@@ -90,17 +76,16 @@ func (l *layout) addApache(dump string, known []*webconf.VirtualHost) {
 		h := hosts[key]
 		if h == nil {
 			place := strings.TrimSuffix(strings.Join(described[1:], " ")[1:], ")")
-			h = new(*cmp.Or(settings[place], &webconf.VirtualHost{Place: place}))
-			h.Name = described[0]
+			h = &webconf.VirtualHost{Name: described[0], Place: place, File: place[:max(0, strings.LastIndex(place, ":"))]}
 			hosts[key], l.hosts = h, append(l.hosts, h)
 		}
-		h.Listens = append(h.Listens, webconf.Listen{At: at, File: h.File})
+		h.Listens = append(h.Listens, at)
 		l.lists[at] = append(l.lists[at], h)
 	}
 }
 
-// serving returns the virtual hosts that get the connections to a port of addr, the default first. If any names the
-// address, those for all addresses get none.
+// serving returns the virtual hosts that get the connections to a port of addr. If any names the address,
+// those for all addresses get none.
 func (l *layout) serving(addr netip.Addr, port uint16) []*webconf.VirtualHost {
 	at := netip.AddrPortFrom(addr, port)
 	const anyPort = 0
@@ -108,24 +93,10 @@ func (l *layout) serving(addr netip.Addr, port uint16) []*webconf.VirtualHost {
 		netip.AddrPortFrom(netip.IPv4Unspecified(), port), netip.AddrPortFrom(netip.IPv4Unspecified(), anyPort)}
 	for _, candidate := range candidates { // Apache's * is for IPv6 too.
 		if len(l.lists[candidate]) > 0 {
-			return slices.Compact(slices.Clone(l.lists[candidate]))
+			return l.lists[candidate]
 		}
 	}
 	return nil
-}
-
-// hasPort reports whether a virtual host has a port at any address.
-func hasPort(h *webconf.VirtualHost, port uint16) bool {
-	return slices.ContainsFunc(h.Listens, func(listen webconf.Listen) bool { return listen.At.Port() == port })
-}
-
-// listensOn reports whether a virtual host has a port at an address that other machines can reach.
-func listensOn(h *webconf.VirtualHost, port uint16) bool {
-	return slices.ContainsFunc(h.Listens, func(listen webconf.Listen) bool {
-		addr := listen.At.Addr()
-		isLocal := addr == netip.IPv6Loopback() || addr == netip.AddrFrom4([4]byte{127, 0, 0, 1})
-		return listen.At.Port() == port && !isLocal
-	})
 }
 
 // blockName names a virtual host for messages.

@@ -74,7 +74,7 @@ type config struct {
 	passed  bool                                         // the place of that file has been read
 
 	fileLimit int
-	included  map[string][]directive // by pattern; nil unless includes are kept, see includeOnce
+	included  map[string][]directive // by pattern; nil unless includes are reused, see includeOnce
 }
 
 // syntaxError is an error in a line.

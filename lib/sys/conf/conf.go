@@ -45,7 +45,7 @@ type Cluster struct {
 	Port int `toml:"port" scope:"cluster" default:"2480" min:"1" max:"65535" doc:"TCP port of the manager's API on the quorum IP. It must be the same on every server. To change it after setup, use iwx-cluster-setup quorum-ip --port."`
 
 	PublicAddresses string `toml:"public_addresses" scope:"cluster" default:"" rule:"mappings" doc:"Space-separated pairs such as 10.0.0.1=203.0.113.1: a server's cluster address or a virtual IP, and an address to publish for it. Set this behind NAT. Without a pair, a server's public addresses are those of its default routes. See iwx-network(7)."`
-	Firewall        bool   `toml:"firewall" scope:"cluster" default:"false" doc:"Close the ports of rpcbind, NFS, MariaDB and the PROXY protocol to hosts outside the cluster. iwx-cluster-setup enable firewall sets this. See FIREWALL in iwx-network(7)."`
+	Firewall        bool   `toml:"firewall" scope:"cluster" default:"false" doc:"Close the ports of rpcbind, NFS, MariaDB and the relays to hosts outside the cluster. iwx-cluster-setup enable firewall sets this. See FIREWALL in iwx-network(7)."`
 	FirewallAllow   string `toml:"firewall_allow" scope:"cluster" default:"" rule:"prefixes" doc:"Space-separated addresses and networks that may also connect to those ports."`
 
 	RestartTime time.Duration `toml:"restart_time" scope:"server" default:"40s" min:"2s" max:"5m" doc:"How long a service may be down before it counts as a problem. Raise it on a server where restarts take longer."`
@@ -113,8 +113,8 @@ type Standby struct {
 type LB struct {
 	EndpointPort  int    `toml:"endpoint_port" scope:"cluster" default:"2481" min:"1024" max:"65535" doc:"TCP port of the HTTP health endpoint that each server offers to an external balancer. The port is closed unless external balancing is on."`
 	EndpointAllow string `toml:"endpoint_allow" scope:"cluster" default:"" rule:"prefixes" doc:"Space-separated addresses and networks of the external balancer. Only they and the manager may connect to lb.endpoint_port."`
-	ClientAddress bool   `toml:"client_address" scope:"cluster" default:"true" doc:"With HAProxy, pass client addresses to the servers, so that they log those instead of the manager's address."`
-	Proxies       string `toml:"proxies" scope:"cluster" default:"" rule:"prefixes" doc:"Space-separated addresses and networks from which an external balancer connects. The servers trust and log the client addresses that it reports. If it terminates TLS, list it in lb.cdn too; see iwx-balancing(7)."`
+	ClientAddress bool   `toml:"client_address" scope:"cluster" default:"true" doc:"With HAProxy, run a relay on each server, so that its services see their clients' addresses. Without it, every client appears as the manager, and passes the rules that admit the manager."`
+	Proxies       string `toml:"proxies" scope:"cluster" default:"" rule:"prefixes" doc:"Space-separated addresses and networks from which an external balancer, or another proxy in front of the cluster, connects. The servers trust and log the client addresses that it reports. If it terminates TLS, list it in lb.cdn too; see iwx-balancing(7)."`
 	CDN           string `toml:"cdn" scope:"cluster" default:"" rule:"cdn" doc:"Space-separated networks of a CDN in front of the cluster: at most 500, and none larger than /8. Sites take the visitor's address and scheme from its X-Forwarded-For and X-Forwarded-Proto headers. See iwx-network(7)."`
 	SharePorts    bool   `toml:"share_ports" scope:"cluster" default:"false" doc:"Have nftables divert visitors to HAProxy, so that the web and mail servers can keep their ports. iwx-lb engine haproxy sets this."`
 	PathTest      bool   `toml:"path_test" scope:"cluster" default:"true" doc:"Test the paths that visitors take, and keep a node out of the pool if its path fails. Turn this off only if the test is wrong about your network. See iwx-network(7)."`

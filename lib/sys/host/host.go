@@ -17,6 +17,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -76,8 +77,11 @@ func Read(root string, given ...netip.Addr) (Facts, error) {
 	if f.Addresses, err = addresses(given); err != nil {
 		return Facts{}, err
 	}
-	if f.Network = new(Network); !p.Sandboxed() {
-		f.Network = &Network{Outward(f.Addresses), !SourceTo(Internet()[1]).IsValid()}
+	f.Network = &Network{Relay: true}
+	if !p.Sandboxed() {
+		_, noNFT := exec.LookPath("nft")
+		f.Network.NoNFTables = noNFT != nil
+		f.Network.Outward, f.Network.NoIPv6 = Outward(f.Addresses), !SourceTo(Internet()[1]).IsValid()
 	}
 	if f.Users, f.Services, err = readUsers(p.Passwd); err != nil {
 		return Facts{}, err

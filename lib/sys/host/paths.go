@@ -39,6 +39,7 @@ type Paths struct {
 	ProfileLock   string // held while the node profile is applied
 	API           string // 0750, socket between iwx-api and iwx-queued
 	Health        string // 0755, data for the health endpoint, package endpoint
+	Relay         string // 0700, the relay's socket and settings, package relay
 	Addresses     string // virtual addresses that iwx added to this server
 	Clients       string // 0700, programs to reload after a change of the trusted proxies, package realip
 	Templates     string // the administrator's templates of virtual hosts
@@ -52,7 +53,7 @@ type Paths struct {
 	PathTests     string // the results of the last test of the visitors' paths
 	EngineOpen    string // exists until an administrator chooses an engine or starts balancing
 	SelfTest      string // the latest result of this server's self-test
-	BlockFaults   string // lists the virtual hosts that behave differently behind the balancer
+	BlockFaults   string // lists the virtual hosts that the balancer's visitors cannot reach
 	WebSilent     string // says why, while the web server of the sites does not answer
 	Services      string // lists the services that are down
 	DaemonAlerted string // exists from the alert about a failing iwx-queued until that runs steadily again
@@ -133,6 +134,7 @@ func pathsAt(root string) Paths {
 		ProfileLock:   at("run/iwx/profile.lock"),
 		API:           at("run/iwx-api"),
 		Health:        at("run/iwx-health"),
+		Relay:         at("run/iwx-relay"),
 		Clients:       at("var/lib/iwx/clients"),
 		Templates:     at("etc/iwx/templates"),
 		Certificates:  at("var/lib/iwx/certificates"),

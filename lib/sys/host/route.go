@@ -14,6 +14,9 @@ import (
 type Network struct {
 	Outward []netip.Addr `json:"outward,omitempty"` // see Outward
 	NoIPv6  bool         `json:"no_ipv6,omitempty"` // it has no IPv6 default route
+
+	Relay      bool `json:"relay,omitempty"`       // its version of iwx has the relay for client addresses
+	NoNFTables bool `json:"no_nftables,omitempty"` // it lacks nft(8), which that needs
 }
 
 // Internet returns an IPv4 and an IPv6 address that only a default route leads to. They are for route lookups.

@@ -8,6 +8,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
+	"iwx/lib/ops/balancer"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -67,6 +68,7 @@ func (v *addVerb) Run(c *cli.Context, b *balancing) error {
 	v.explainDefaults(c, added)
 	v.warnPersistence(c, added)
 	b.warnSplitClients(c, added)
+	balancer.WarnOfBlocks(c, b.Server)
 	b.warnIdle(c)
 	return nil
 }

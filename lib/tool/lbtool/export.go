@@ -3,13 +3,11 @@ package lbtool
 import (
 	"net/netip"
 	"slices"
-	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/lb/export"
 	"iwx/lib/ops/balancer"
-	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 )
@@ -29,6 +27,9 @@ func (v *exportVerb) Run(c *cli.Context, b *balancing) error {
 	if err != nil {
 		return err
 	}
+	for i := range servers {
+		servers[i].Relay = lb.Relay{} // PassClientAddresses decides whether this balancer can use them.
+	}
 	view := lb.View{Setup: b.Setup, Servers: servers, Now: c.Now()}
 	plan := &export.Plan{Cluster: b.Identity.ClusterName, Managers: servers[0].Addrs}
 	_, plan.Services = view.Desired()
@@ -47,12 +48,7 @@ func (v *exportVerb) Run(c *cli.Context, b *balancing) error {
 		plan.Endpoint = uint16(b.Config.LB.EndpointPort)
 	}
 	if v.Format == "haproxy" || v.Format == "nginx" {
-		plan.PassClientAddresses(c, b.Setup.External && len(b.Config.LB.TrustedProxies()) > 0, func() {
-			defer b.AnnounceIfSlow("wait for the servers to open their ports for the PROXY protocol")()
-			if err := b.AwaitItems(c, 30*time.Second, siteitem.KindClientAddress); err != nil {
-				c.Warnf("%s", fault.Message(err))
-			}
-		})
+		plan.PassClientAddresses(v.Format, b.Setup.External && len(b.Config.LB.TrustedProxies()) > 0, len(cdn) > 0)
 	}
 	b.WarnAll(plan.Warnings)
 	data, err := plan.Config(v.Format)

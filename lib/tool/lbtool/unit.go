@@ -52,6 +52,7 @@ func (b *balancing) begin(c *cli.Context, start func() error) error {
 	if err := b.AwaitEngine(c); err != nil {
 		return err
 	}
+	balancer.WarnOfBlocks(c, b.Server)
 	c.Notef("started: %s across %s, using %s", human.Count(len(b.Setup.Policies), "policy", "policies"), human.Count(len(b.Servers), "server", "servers"), b.Setup.Engine)
 	return nil
 }

@@ -13,9 +13,7 @@ import (
 
 const usage = `usage: lbcompare write DIR NAME=VALUE...       write apache.conf, nginx.conf and the files that they serve; see Site
        lbcompare application ADDR:PORT          run the application behind their reverse proxy
-       lbcompare compare CLIENT SERVER VIP [URL...]  compare the answers that the address CLIENT gets from both
-
-the requests for the URLs, which are prefixes, must differ: the status has a warning about their virtual host`
+       lbcompare compare CLIENT SERVER VIP      compare the answers that the address CLIENT gets from both`
 
 // Main runs the command, and returns its exit code.
 func Main(args []string, stdout, stderr io.Writer) int {
@@ -34,8 +32,8 @@ func Run(args []string, stdout io.Writer) error {
 		return write(args[1], args[2:])
 	case len(args) == 2 && args[0] == "application":
 		return serveApplication(args[1])
-	case len(args) >= 4 && args[0] == "compare":
-		c := comparison{client: args[1], server: args[2], vip: args[3], warned: args[4:]}
+	case len(args) == 4 && args[0] == "compare":
+		c := comparison{client: args[1], server: args[2], vip: args[3]}
 		return c.run(stdout)
 	}
 	return errors.New(usage)
@@ -44,7 +42,6 @@ func Run(args []string, stdout io.Writer) error {
 // comparison has the addresses of one run.
 type comparison struct {
 	client, server, vip string
-	warned              []string // prefixes of the URLs whose answers must differ
 }
 
 // run compares the answers to all requests, and prints how many are equal.
@@ -53,15 +50,12 @@ func (c comparison) run(stdout io.Writer) error {
 	equal := 0
 	for _, r := range requests() {
 		difference, err := c.compare(r)
-		isWarned := slices.ContainsFunc(c.warned, func(prefix string) bool { return strings.HasPrefix(r.url, prefix) })
 		switch {
 		case err != nil:
 			failures = append(failures, fmt.Errorf("%s: %w", r, err))
-		case isWarned && difference == "":
-			failures = append(failures, fmt.Errorf("%s: the answers are equal despite the warning", r))
-		case !isWarned && difference != "":
+		case difference != "":
 			failures = append(failures, fmt.Errorf("%s:\n%s", r, difference))
-		case !isWarned:
+		default:
 			equal++
 		}
 	}

@@ -12,7 +12,7 @@ type difference struct {
 	apply  func(answer) answer // removes the difference
 }
 
-// permitted returns all that may differ. Anything else is a fault, or needs a warning in the status.
+// permitted returns all that may differ. Anything else is a fault.
 func permitted() []difference {
 	return []difference{
 		{

@@ -43,6 +43,7 @@ func requests() (list []request) {
 
 		// Files.
 		add("shop.example/dir?a=1", "shop", "301")
+		add("shop.example/", "shop", "200", "--request-target", "/?q=café") // raw UTF-8
 		add("shop.example/missing", "shop", "404")
 		add("shop.example/caf%C3%A9%20+/", "shop", "200")
 		add("shop.example//dir/../dir/", "shop", "200", "--path-as-is")
@@ -177,7 +178,11 @@ func (r request) check(a answer, client string) error {
 	scheme, _, _ := strings.Cut(r.url, ":")
 	var want []string
 	if r.host != "" {
-		want = append(want, fmt.Sprintf("header x-seen: %s %s %s", r.host, client, scheme))
+		port := 80
+		if scheme == "https" {
+			port = 443
+		}
+		want = append(want, fmt.Sprintf("header x-seen: %s %s %s %d", r.host, client, scheme, port))
 	}
 	if r.status != "" {
 		want = append(want, "status "+r.status)

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/desired/zonestate"
 	"iwx/lib/lb"
 	"iwx/lib/lb/haproxy"
+	"iwx/lib/lb/relay"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer"
@@ -85,7 +86,7 @@ func useEngine(ctx context.Context, b *client.Balancing, name string) error {
 		return nil
 	}
 	defer b.AnnounceIfSlow("wait for the servers to follow")()
-	if err := b.AwaitItems(ctx, 3*time.Minute, vip.Kind, siteitem.KindClientAddress); err != nil {
+	if err := b.AwaitItems(ctx, 3*time.Minute, vip.Kind, relay.Kind, siteitem.KindClientAddress); err != nil {
 		b.Warnf("%s", fault.Message(err))
 	}
 	// The daemon adds a node a moment after it has followed. The status explains one that stays out.
@@ -105,6 +106,9 @@ func prepare(ctx context.Context, b *client.Balancing, name string) (changed boo
 	canShare := false
 	if name == "haproxy" && !b.Sandboxed() {
 		if canShare, err = prepareHAProxy(ctx, b.Server, &b.Setup); err != nil {
+			return false, err
+		}
+		if err := checkRelays(ctx, b); err != nil {
 			return false, err
 		}
 	}
@@ -131,6 +135,10 @@ func PrepareStart(ctx context.Context, b *client.Balancing) error {
 	isOpen := atomicfile.Exists(b.EngineOpen)
 	if isOpen && b.Setup.Engine == "haproxy" && !b.Setup.External {
 		if _, err := prepare(ctx, b, "haproxy"); err != nil {
+			return err
+		}
+	} else if b.Setup.Engine == "haproxy" {
+		if err := checkRelays(ctx, b); err != nil {
 			return err
 		}
 	}

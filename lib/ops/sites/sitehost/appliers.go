@@ -9,6 +9,8 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
+	"iwx/lib/lb/relay"
+	"iwx/lib/lb/relay/relayhost"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/reload"
 	"iwx/lib/site/localhost"
@@ -22,6 +24,7 @@ import (
 func Appliers(s *local.Server, now func() time.Time, turn reload.AskTurn) []desired.Applier {
 	limiter := reload.Limiter{Server: s, Now: now, Turn: turn}
 	clientAddresses := &realip.Applier{Root: s.Root, Pending: s.Clients, Lock: limiter.Exclude}
+	clientAddresses.PrepareRelay = func(ctx context.Context) error { return prepareRelay(ctx, s) }
 	list := []desired.Applier{
 		{Kind: cluster.KindWeb, Applier: reload.Limiter{Server: s, Now: now}, Limit: desired.UnitsLimit},
 		{Kind: siteitem.KindClientAddress, Applier: clientAddresses, Limit: desired.UnitsLimit},
@@ -34,6 +37,16 @@ func Appliers(s *local.Server, now func() time.Time, turn reload.AskTurn) []desi
 	}
 	hostKeys := desired.Applier{Kind: siteitem.KindHostKeys, Applier: sftp.Applier{Run: s.Run}, Limit: desired.UnitsLimit}
 	return append(list, hostKeys)
+}
+
+// prepareRelay gives the kernel the rules for the relay, if the server's profile has one.
+func prepareRelay(ctx context.Context, s *local.Server) error {
+	saved, err := s.Store.Profile().Load(ctx)
+	spec := converge.SpecOf[relay.Spec](saved.Desired.Items, relay.Kind)
+	if err != nil || !spec.Addr.IsValid() {
+		return err
+	}
+	return relayhost.Prepare(ctx, spec)
 }
 
 // passwordApplier is the converge.Applier of siteitem.KindPasswords.

@@ -4,16 +4,14 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
-	"iwx/lib/converge"
-	"iwx/lib/lb/endpoint"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/site"
-	"iwx/lib/site/siteitem"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
@@ -30,16 +28,16 @@ const (
 	restFactor = 10
 )
 
-// BlockWatcher finds the virtual hosts that behave differently behind the balancer. It keeps them in the file
+// BlockWatcher finds the virtual hosts that the balancer's visitors cannot reach. It keeps them in the file
 // BlockFaults, from which the status and a node's report take them.
 type BlockWatcher struct {
-	Server  *local.Server
-	Log     *slog.Logger
-	Keeper  *converge.Keeper
-	Changed func() // is called when the file has changed; may be nil
+	Server   *local.Server
+	Log      *slog.Logger
+	Arrivals func() []netip.AddrPort // see desired.Cluster.Arrivals
+	Changed  func()                  // is called when the file has changed; may be nil
 
 	sources  []string // of the last review
-	stamp    string   // of its front and its sources
+	stamp    string   // of its arrivals and its sources
 	rejected bool     // its configuration was
 	ended    time.Time
 	took     time.Duration
@@ -51,38 +49,26 @@ type BlockWatcher struct {
 
 // Check reviews the web server's configuration if that or the balancer has changed.
 func (w *BlockWatcher) Check(ctx context.Context) error {
-	front := w.front()
-	if !front.HTTP && !front.HTTPFails && !front.HTTPS.IsValid() {
+	arrivals := w.Arrivals()
+	if len(arrivals) == 0 {
 		w.stamp = ""
 		return w.record(nil)
 	}
-	began, stamp := w.Server.Now(), w.stampOf(front)
+	began, stamp := w.Server.Now(), w.stampOf(arrivals)
 	rested := wait.Since(w.ended, began)
 	due := stamp != w.stamp || w.rejected && rested >= rejectedEvery
 	if !due || rested < restFactor*w.took {
 		return nil
 	}
 
-	var all vhost.Review
-	for _, web := range vhost.Find(w.Server.Root) {
-		if !web.Installed() || web.IsSpare(ctx) {
-			continue
-		}
-		if web.IsChanging() {
-			return nil
-		}
-		review := web.Review(ctx, front)
-		if web.IsChanging() {
-			return nil
-		}
-		all.Faults = append(all.Faults, review.Faults...)
-		all.Sources = append(all.Sources, review.Sources...)
-		all.Rejected = all.Rejected || review.Rejected
+	all, isStable := ReviewBlocks(ctx, w.Server, arrivals)
+	if !isStable {
+		return nil
 	}
 	w.ended = w.Server.Now()
 	w.took = wait.Since(began, w.ended)
 	w.stamped = time.Time{} // An event may still be on its way.
-	if ctx.Err() != nil || w.stampOf(front) != stamp {
+	if ctx.Err() != nil || w.stampOf(arrivals) != stamp {
 		return nil // The review may have seen half of a change.
 	}
 	// With other sources, the stamp no longer matches, so the next call reviews again and knows that they were stable.
@@ -96,38 +82,29 @@ func (w *BlockWatcher) Check(ctx context.Context) error {
 	return w.record(all.Faults)
 }
 
-// front describes the balancer by this server's profile. It leaves out an item that has not been tried yet.
-func (w *BlockWatcher) front() vhost.Front {
-	front := vhost.Front{Name: "the manager", Server: w.Server.Identity.Address}
-	status := w.Keeper.Status()
-	for _, item := range w.Keeper.Desired() {
-		if item.Kind == endpoint.Kind {
-			front.Name = "the balancer"
-		}
-		var spec siteitem.ClientAddress
-		if item.Kind != siteitem.KindClientAddress || item.Decode(&spec) != nil || len(spec.Balancers) == 0 {
+// ReviewBlocks reviews the web servers that are in use. isStable is false if iwx was changing one of them meanwhile.
+func ReviewBlocks(ctx context.Context, s *local.Server, arrivals []netip.AddrPort) (all vhost.Review, isStable bool) {
+	for _, web := range vhost.Find(s.Root) {
+		if !web.Installed() || web.IsSpare(ctx) {
 			continue
 		}
-		state := converge.StateOK
-		for _, result := range status.Unapplied([]converge.Item{item}, func(string) bool { return true }) {
-			if !result.Removal {
-				state = result.State
-			}
+		if web.IsChanging() {
+			return vhost.Review{}, false
 		}
-		switch {
-		case item.Name == "http" && state == converge.StateOK:
-			front.Balancers, front.HTTP = spec.Balancers, true
-		case item.Name == "http" && state == converge.StateFailed:
-			front.HTTPFails = true
-		case item.Name == "https" && state != converge.StatePending:
-			front.Balancers, front.HTTPS = spec.Balancers, spec.Listen
+		review := web.Review(ctx, s.Identity.Address, arrivals)
+		if web.IsChanging() {
+			return vhost.Review{}, false
 		}
+		all.Faults = append(all.Faults, review.Faults...)
+		all.Sources = append(all.Sources, review.Sources...)
+		all.Rejected = all.Rejected || review.Rejected
 	}
-	return front
+	all.Faults = site.LimitBlockFaults(all.Faults)
+	return all, true
 }
 
-// stampOf returns a text that changes with the front, and with each source of the last review.
-func (w *BlockWatcher) stampOf(front vhost.Front) string {
+// stampOf returns a text that changes with the arrivals, and with each source of the last review.
+func (w *BlockWatcher) stampOf(arrivals []netip.AddrPort) string {
 	now := w.Server.Now()
 	changed := w.watch != nil && w.watch.Changed()
 	if changed {
@@ -140,19 +117,18 @@ func (w *BlockWatcher) stampOf(front vhost.Front) string {
 		}
 		w.sourcesStamp, w.stamped = text.String(), now
 	}
-	return fmt.Sprintln(front) + w.sourcesStamp
+	return fmt.Sprintln(arrivals) + w.sourcesStamp
 }
 
 // record stores the faults, unless the file has them already.
 func (w *BlockWatcher) record(faults []site.BlockFault) error {
-	faults = site.LimitBlockFaults(faults)
 	known := nodestatus.BlockFaults(w.Server.Paths)
 	if slices.Equal(faults, known) {
 		return nil
 	}
 	for _, f := range faults {
 		if !slices.Contains(known, f) {
-			w.Log.Warn("a virtual host behaves differently behind the balancer", "host", f.Block, "state", f.State, "change", f.Change)
+			w.Log.Warn("the balancer's visitors cannot reach a virtual host", "host", f.Block, "state", f.State, "change", f.Change)
 		}
 	}
 	if w.Changed != nil {

@@ -1,0 +1,106 @@
+package relay
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"iwx/lib/sys/sockets"
+)
+
+const probeLimit = 500 * time.Millisecond
+
+// route has the two ends of a connection to a service.
+type route struct{ from, to netip.AddrPort }
+
+// needsProbe reports whether a client's route can only be chosen by probeRoute.
+func needsProbe(client, service netip.AddrPort) bool {
+	return client.Addr().Is4() != service.Addr().Is4() || client.Addr() == service.Addr()
+}
+
+// probeRoute returns the route for a request.
+func (s *Spec) probeRoute(asked request, service netip.AddrPort) (route, error) {
+	client, is4 := asked.client, asked.client.Addr().Is4()
+	standIn := netip.AddrPortFrom(StandIn(is4), service.Port())
+	switch {
+	case asked.isAsk || is4 == service.Addr().Is4():
+		// The replies to a server's own address return without any rules. So the manager's check of its own services
+		// would pass while all visitors fail, if it had no probe.
+		return route{from: client, to: service}, probe(service)
+	case s.OneMachine():
+		return route{from: netip.AddrPortFrom(service.Addr(), 0), to: service}, nil
+	case s.BothFamilies && !isAbsent(probe(standIn)):
+		return route{from: client, to: standIn}, nil
+	}
+	return route{from: netip.AddrPortFrom(Substitute(client.Addr()), client.Port()), to: service}, nil
+}
+
+// open returns a socket that has begun to connect. It has the client's port too if that is free, because the kernel takes
+// ever longer to find a port for an address with many connections, as a CDN has.
+func (r route) open() (fd int, err error) {
+	const firstUnprivileged = 1024
+	if r.from.Port() >= firstUnprivileged {
+		fd, err = r.openWith(shareAddress)
+		if !errors.Is(err, unix.EADDRINUSE) && !errors.Is(err, unix.EADDRNOTAVAIL) {
+			return fd, err
+		}
+	}
+	r.from = netip.AddrPortFrom(r.from.Addr(), 0)
+	return r.openWith(choosePortLate)
+}
+
+// openWith is open for exactly this route. prepare sets a further option of the socket.
+func (r route) openWith(prepare func(fd int) error) (int, error) {
+	fd, err := newSocket(r.to.Addr())
+	if err != nil {
+		return -1, err
+	}
+	err = errors.Join(prepare(fd), allowSource(fd, r.from.Addr()), sendAtOnce(fd))
+	if err == nil {
+		err = unix.Bind(fd, toKernel(r.from))
+	}
+	if err == nil {
+		err = unix.Connect(fd, toKernel(r.to))
+	}
+	if err != nil && err != unix.EINPROGRESS {
+		unix.Close(fd)
+		return -1, err
+	}
+	return fd, nil
+}
+
+// probe finds out whether a stranger can reach a service, and so whether the replies return. The service does not
+// notice it; see sockets.KernelOnly.
+func probe(service netip.AddrPort) error {
+	from := Stranger(service.Addr().Is4())
+	if service.Addr().IsLoopback() {
+		from = service.Addr()
+	}
+	dialer := net.Dialer{Timeout: probeLimit, KeepAlive: -1}
+	dialer.Control = func(_, _ string, raw syscall.RawConn) error {
+		var failed error
+		err := raw.Control(func(fd uintptr) { failed = errors.Join(sockets.KernelOnly(int(fd)), allowSource(int(fd), from)) })
+		return errors.Join(err, failed)
+	}
+	conn, err := dialer.DialTCP(context.Background(), "tcp", netip.AddrPortFrom(from, 0), service)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}
+
+// isAbsent reports whether the error of a connection means that nothing serves its address. A service that is only too
+// busy to answer is not absent, and a lack of descriptors says nothing about it.
+func isAbsent(err error) bool {
+	errno, _ := errors.AsType[syscall.Errno](err)
+	switch errno {
+	case unix.ECONNREFUSED, unix.EHOSTUNREACH, unix.ENETUNREACH, unix.EAFNOSUPPORT, unix.EADDRNOTAVAIL:
+		return true
+	}
+	return false
+}
