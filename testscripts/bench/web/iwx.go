@@ -16,16 +16,24 @@ import (
 // startIWX sets up a cluster with the tools, each server in its own directory and namespace, and
 // starts load balancing.
 func startIWX(ctx context.Context, f *field) (balancer, error) {
-	dir, err := os.MkdirTemp(f.dir, "cluster-")
+	c, err := startCluster(ctx, f)
 	if err != nil {
 		return balancer{}, err
+	}
+	return balancer{stop: c.stop, has: haproxyHas(c.run("stats"))}, nil
+}
+
+func startCluster(ctx context.Context, f *field) (*cluster, error) {
+	dir, err := os.MkdirTemp(f.dir, "cluster-")
+	if err != nil {
+		return nil, err
 	}
 	c := &cluster{f: f, dir: dir}
 	if err := c.setUp(ctx); err != nil {
 		c.stop()
-		return balancer{}, err
+		return nil, err
 	}
-	return balancer{stop: c.stop, has: haproxyHas(c.run("stats"))}, nil
+	return c, nil
 }
 
 type cluster struct {
@@ -116,14 +124,14 @@ func (c *cluster) setUp(ctx context.Context) error {
 }
 
 // stop ends the daemons, the last one first, since iwx-queued restarts a web server that has ended.
-// Then it ends iwx-sited and HAProxy, which outlive them.
+// Then it ends iwx-sited, the relays and HAProxy, which outlive them.
 func (c *cluster) stop() {
 	for _, p := range slices.Backward(c.procs) {
 		p.stop()
 	}
 	pids := pidsIn(c.run("pid"))
 	for _, h := range append(webs(), host{"manager", manager}) {
-		pids = append(pids, c.sited(h)...)
+		pids = slices.Concat(pids, c.sited(h), c.relay(h))
 	}
 	for _, pid := range pids {
 		_ = syscall.Kill(pid, syscall.SIGTERM)

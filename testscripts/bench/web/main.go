@@ -4,6 +4,7 @@
 // the other; the figures are medians. At the end it prints the tables for testscripts/bench/README.md.
 //
 //	web BINDIR [CONTENDER...]
+//	web BINDIR relay [EARLIER]            what the relay costs; EARLIER has the tools of a release without one
 //	web BINDIR php                        changes to many PHP sites on a cluster
 //	web BINDIR scale [FLAG...]            the schedulers wlc and site, with WordPress on 1, 2 and 4 servers
 //	web BINDIR pages [PART...]            what WordPress pages cost, or the parts warm, stopped, cache, floods and many
@@ -57,6 +58,9 @@ func bench(ctx context.Context, bin string, names []string) error {
 	switch {
 	case slices.Equal(names, []string{"php"}):
 		only, names = (*field).php, nil
+	case len(names) > 0 && names[0] == "relay":
+		earlier := strings.Join(names[1:], "")
+		only, names = func(f *field, ctx context.Context, w io.Writer) error { return f.relay(ctx, w, earlier) }, nil
 	case len(names) > 0 && names[0] == "scale":
 		args := names[1:]
 		only, names = func(f *field, ctx context.Context, w io.Writer) error { return f.scale(ctx, w, args) }, nil
@@ -99,6 +103,7 @@ func bench(ctx context.Context, bin string, names []string) error {
 	forREADME.WriteString(table.Markdown())
 	for _, measure := range []func(context.Context, io.Writer) error{
 		func(ctx context.Context, w io.Writer) error { return f.speed(ctx, list, w) }, f.checks, verdicts, f.php,
+		func(ctx context.Context, w io.Writer) error { return f.relay(ctx, w, "") },
 		func(ctx context.Context, w io.Writer) error { return f.pages(ctx, w) },
 	} {
 		fmt.Fprintln(&forREADME)

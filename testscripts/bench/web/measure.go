@@ -2,10 +2,12 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"syscall"
 	"time"
 
@@ -46,10 +48,13 @@ func events() []event {
 type web struct {
 	host
 	*process
+	port int // 0 for 80
 }
 
+func (w *web) listensAt() int { return cmp.Or(w.port, 80) }
+
 func (w *web) begin(ctx context.Context, f *field) (err error) {
-	w.process, err = f.start(ctx, w.name, nil, f.self, "serve", w.name, w.addr+":80")
+	w.process, err = f.start(ctx, w.name, nil, f.self, "serve", w.name, fmt.Sprint(w.addr, ":", w.listensAt()))
 	return err
 }
 
@@ -128,7 +133,10 @@ func (f *field) answers(ctx context.Context, address string, servers int) error 
 
 // visit sends requests to an address until end is called, which returns their results.
 func (f *field) visit(ctx context.Context, address string, rate int) (end func() (load.Answers, error), err error) {
-	cmd := f.command(ctx, "visitor", f.self, "load", "-rate", fmt.Sprint(rate), "-timeout", patient.String(), address+":80")
+	if !strings.Contains(address, ":") {
+		address += ":80"
+	}
+	cmd := f.command(ctx, "visitor", f.self, "load", "-rate", fmt.Sprint(rate), "-timeout", patient.String(), address)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, os.Stderr
 	if err := cmd.Start(); err != nil {
