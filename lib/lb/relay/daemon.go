@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
@@ -16,6 +17,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/sockets"
+	"iwx/lib/sys/wait"
 )
 
 // The files in the relay's directory.
@@ -69,6 +71,9 @@ type Relay struct {
 	Log *slog.Logger
 	Now func() time.Time
 
+	// Unsupervised makes it exit when its socket has been deleted, since nothing could stop it then.
+	Unsupervised bool
+
 	loop   *loop
 	spec   atomic.Pointer[Spec]
 	logged atomic.Int64 // the minute in which a refusal was last logged
@@ -93,6 +98,12 @@ func (r *Relay) Run(ctx context.Context, ready func()) error {
 		defer stop()
 		return r.loop.run(ctx)
 	})
+	if r.Unsupervised {
+		panics.Start(func() error {
+			defer stop()
+			return awaitRemoval(ctx, filepath.Join(r.Dir, socketFile))
+		})
+	}
 	r.ports = map[netip.AddrPort]*port{}
 
 	var saved Settings
@@ -112,6 +123,18 @@ func (r *Relay) Run(ctx context.Context, ready func()) error {
 	}
 	stop()
 	return <-relayed
+}
+
+// awaitRemoval returns when a file has been deleted or replaced, or ctx has ended.
+func awaitRemoval(ctx context.Context, path string) error {
+	original, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	return wait.Until(ctx, wait.Every(time.Second), func() (bool, error) {
+		present, err := os.Stat(path)
+		return err != nil || !os.SameFile(original, present), nil
+	})
 }
 
 // obey carries out the order on a connection, and reports whether that is to exit.

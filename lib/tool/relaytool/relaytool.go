@@ -31,6 +31,6 @@ func (*grammar) Run(c *cli.Context) error {
 	runtime.GOMAXPROCS(2)
 	paths := host.At(c.Root)
 	log := daemon.NewLogger(c.Tool, c.LogStream(), slog.LevelInfo, c.Getenv)
-	server := &relay.Relay{Dir: paths.Relay, Log: log, Now: c.Now}
+	server := &relay.Relay{Dir: paths.Relay, Log: log, Now: c.Now, Unsupervised: c.Getenv("NOTIFY_SOCKET") == ""}
 	return server.Run(c, daemon.Ready)
 }

@@ -131,6 +131,7 @@ func (a Applier) start(ctx context.Context) error {
 		return err
 	}
 	cmd := command.Tool(context.WithoutCancel(ctx), a.Paths.Root, filepath.Join(dir, "iwx-relay"))
+	cmd.Env = append(cmd.Env, "NOTIFY_SOCKET=") // It would be that of iwx-queued.
 	cmd.Dir, cmd.SysProcAttr = "/", &syscall.SysProcAttr{Setsid: true}
 	if !a.Paths.Sandboxed() {
 		account, err := credential()
