@@ -24,11 +24,14 @@ const (
 )
 
 // BusyName returns the name of the database that marks another one as half restored.
-func BusyName(name string) string {
-	if !plainName().MatchString(name) { // not a site's, and perhaps too long for a prefix
-		name = fmt.Sprintf("%.16x", sha256.Sum256([]byte(name)))
+func BusyName(name string) string { return BusyPrefix + PlainName(name) }
+
+// PlainName returns the name of a database, or a hash of it if it is unfit for a file name or too long for a prefix.
+func PlainName(name string) string {
+	if plainName().MatchString(name) {
+		return name
 	}
-	return BusyPrefix + name
+	return fmt.Sprintf("%.16x", sha256.Sum256([]byte(name)))
 }
 
 // Stem returns what the names of a database's copies begin with. It leaves room for their prefixes and suffixes.
@@ -36,7 +39,8 @@ func Stem(name string) string {
 	if len(name) <= site.ShortDatabaseName {
 		return name
 	}
-	return fmt.Sprintf("%s$%.6x", strings.ReplaceAll(name[:20], "_", "-"), sha256.Sum256([]byte(name)))
+	start := strings.ToValidUTF8(name[:20], "")
+	return fmt.Sprintf("%s$%.6x", strings.ReplaceAll(start, "_", "-"), sha256.Sum256([]byte(name)))
 }
 
 var plainName = input.Pattern(`^[A-Za-z0-9_-]{1,55}$`)
@@ -193,17 +197,17 @@ func (c *Content) OriginalOf(name string) string {
 }
 
 // Lock keeps other processes from restoring or loading a database.
-func (s *Server) Lock(of *site.Database) (unlock func(), err error) {
+func (s *Server) Lock(name string) (unlock func(), err error) {
 	if err := os.MkdirAll(s.Locks, 0o700); err != nil {
 		return nil, err
 	}
-	file, err := flock.Open(filepath.Join(s.Locks, "restore-"+of.Name+".lock"))
+	file, err := flock.Open(filepath.Join(s.Locks, "restore-"+PlainName(name)+".lock"))
 	if err != nil {
 		return nil, err
 	}
 	if flock.TryLock(file) != nil {
 		file.Close()
-		return nil, fault.Hint(fault.New(fault.Busy, "another restore of database %s is running", of.Name), "try again when it has finished")
+		return nil, fault.Hint(fault.New(fault.Busy, "another restore of database %s is running", name), "try again when it has finished")
 	}
 	return func() { file.Close() }, nil
 }

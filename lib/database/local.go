@@ -194,6 +194,14 @@ func (s *Server) Schemas(ctx context.Context) (list []Schema, system []string, e
 	return list, system, err
 }
 
+// Instance returns a text that identifies the server's data directory. It differs on another machine, and after the
+// directory has been created again.
+func (s *Server) Instance(ctx context.Context) (string, error) {
+	rows, err := s.Query(ctx, `SELECT CONCAT_WS(' ', @@hostname, @@server_id, UNIX_TIMESTAMP(create_time))
+		FROM information_schema.tables WHERE table_schema = 'mysql' AND table_name = 'db'`)
+	return strings.Join(rows, ""), err
+}
+
 // AllowPurge lets MariaDB 11.4 and later expire binary logs while no replica is connected. By default they never do,
 // and the disk of a manager without a standby fills up. A value that the administrator has chosen stays.
 func (s *Server) AllowPurge(ctx context.Context) error {

@@ -33,6 +33,7 @@ import (
 // Repository is the repository of a cluster.
 type Repository struct {
 	Location string // for messages: without its password
+	IsNew    bool   // Prepare has just created it
 
 	location string // as restic takes it
 	settings conf.Backup

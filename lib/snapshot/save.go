@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -46,6 +47,8 @@ type Content struct {
 	Lacks   Lacks
 	Needed  []string // directories that are never part of a cache
 	Name    string   // see Snapshot.Names; "" for none
+
+	ExcludedDatabases []string // see Snapshot.Skipped
 }
 
 // Save takes a snapshot.
@@ -60,6 +63,9 @@ func (r *Repository) Save(ctx context.Context, c Content) (*Saved, error) {
 	}
 	for _, tag := range c.Lacks.tags() {
 		options = append(options, "--tag", tag)
+	}
+	for _, name := range c.ExcludedDatabases {
+		options = append(options, "--tag", excludedTag+url.QueryEscape(name))
 	}
 	saved, err := r.backupFiles(ctx, relative(paths), options...)
 	if failedWith(err, "loading snapshot") { // restic 0.14 stops at a damaged snapshot while it looks for the last one
@@ -158,6 +164,7 @@ func (r *Repository) Prepare(ctx context.Context, create bool) error {
 	// Backends have many ways to say that the repository is missing. init fails harmlessly if it is not.
 	if create && failedWith(err, "Is there a repository", "repository does not exist") {
 		if err = r.command(ctx, "init"); err == nil {
+			r.IsNew = true
 			err = r.addKey(ctx)
 		}
 	}

@@ -37,7 +37,7 @@ func DropCopy(ctx context.Context, here *local.Server, of *site.Database, name s
 	if err != nil {
 		return err
 	}
-	unlock, err := s.Lock(of)
+	unlock, err := s.Lock(of.Name)
 	if err != nil {
 		return err
 	}

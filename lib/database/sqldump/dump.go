@@ -284,7 +284,7 @@ func writeDump(ctx context.Context, s *database.Server, file, name, collation st
 		}
 	}
 	var err error
-	left.position, err = dumpWithPosition(ctx, s, positions, s.Unpaused(out, name), s.Patience, name, append(args, name)...)
+	left.position, err = dumpWithPosition(ctx, s, positions, s.Unpaused(out, name), s.Patience, name, append(args, "--", name)...)
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,7 @@ type Kept struct {
 func Load(ctx context.Context, s *database.Server, of *site.Database, dump Foreign, now time.Time) (kept Kept, err error) {
 	ctx, cancel := fault.WithTimeout(ctx, database.DumpLimit, s.String())
 	defer cancel()
-	unlock, err := s.Lock(of)
+	unlock, err := s.Lock(of.Name)
 	if err != nil {
 		return Kept{}, err
 	}
@@ -52,7 +52,7 @@ func Load(ctx context.Context, s *database.Server, of *site.Database, dump Forei
 		return Kept{}, err
 	}
 	if c.HasTables[of.Name] { // also after an interrupted load, since the site may have written more
-		kept = Kept{keptPath(s, of, &now, c), c.Incomplete(of.Name)}
+		kept = Kept{keptPath(dumpPath(s, of), of.Name, &now, c), c.Incomplete(of.Name)}
 		left, err := dumpTo(ctx, s, kept.File, of, c.Collations[of.Name], nil)
 		if err == nil && left.tables != nil {
 			err = fault.Hint(fault.Errorf("table %s: %w", left.tables[0], left.cause), "repair or drop that table first")

@@ -97,14 +97,22 @@ func OpenSource(path, name string, only []string) (_ *Source, err error) {
 
 var disabledEvent = input.Pattern(` ON COMPLETION (NOT )?PRESERVE DISABLE `)
 
+// readStart returns the beginning of a dump, with its header.
+func readStart(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(io.LimitReader(f, 4<<10))
+}
+
 // CheckDumpOf fails if the header of a dump names another database than the site's.
 func CheckDumpOf(of *site.Database, path string) error {
-	f, err := os.Open(path)
+	start, err := readStart(path)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	start, _ := io.ReadAll(io.LimitReader(f, 4<<10)) // OpenSource reports an error.
 	load := "iwx-database load " + of.Site.Domain + " " + of.Name + " " + path + " --replace"
 	if !utf8.Valid(start[:min(len(start), 4)]) || HasPrefix(start, "PK\x03", "BZh") {
 		return fault.Hint(fault.New(fault.Failed, "%s is compressed, so it is not one of iwx's dumps", path), "%s", load)

@@ -32,9 +32,17 @@ type Restore struct {
 	KeptDump string   // a dump of Target as it was before
 	KeptIn   string   // the database that now has the replaced tables
 	Warnings []string // what was not restored
+	Created  []string // the accounts of an unmanaged database that were restored with it
+
+	name       string
+	of         *site.Database // nil for an unmanaged database
+	uid        uint32         // of the clients that load the dump
+	siblings   []string       // see database.Session
+	selector   string         // the arguments of iwx-backup restore for this database
+	keptBeside string         // the dump after which KeptDump is named
+	grantees   []database.Grantee
 
 	server  *database.Server
-	of      *site.Database
 	content *database.Content
 	dump    *Source
 	now     time.Time
@@ -47,23 +55,35 @@ const TimeSuffix = "_20060102_150405"
 // missing, has no tables or is half restored gets the dump itself; otherwise the dump becomes a copy, unless
 // r.Replace is set. The caller closes the result.
 func PlanRestore(ctx context.Context, s *database.Server, of *site.Database, r Request) (*Restore, error) {
-	d, err := OpenSource(r.Dump, of.Name, r.Tables)
-	if err != nil {
-		return nil, err
+	p := &Restore{
+		server: s, name: of.Name, of: of, uid: of.Site.UID, siblings: database.SiblingsOf(of),
+		selector: database.Selector(of), keptBeside: dumpPath(s, of),
 	}
-	p := &Restore{Target: of.Name, server: s, of: of, dump: d, now: r.Now, Warnings: d.notes}
-	if err := p.chooseTarget(ctx, r.Replace); err != nil {
-		p.Close()
+	if err := p.plan(ctx, r); err != nil {
 		return nil, err
-	}
-	if d.disabled && p.Target == of.Name {
-		p.Warnings = append(p.Warnings, "the dump has disabled events; to list them: SHOW EVENTS FROM "+of.Name)
 	}
 	return p, nil
 }
 
+// plan opens the dump, and chooses the target.
+func (p *Restore) plan(ctx context.Context, r Request) error {
+	d, err := OpenSource(r.Dump, p.name, r.Tables)
+	if err != nil {
+		return err
+	}
+	p.Target, p.dump, p.now, p.Warnings = p.name, d, r.Now, d.notes
+	if err := p.chooseTarget(ctx, r.Replace); err != nil {
+		p.Close()
+		return err
+	}
+	if d.disabled && p.Target == p.name {
+		p.Warnings = append(p.Warnings, "the dump has disabled events; to list them: SHOW EVENTS FROM "+p.name)
+	}
+	return nil
+}
+
 func (p *Restore) chooseTarget(ctx context.Context, replace bool) (err error) {
-	live := p.of.Name
+	live := p.name
 	beside := database.Stem(live) + p.dump.time.Local().Format(TimeSuffix)
 	if p.content, err = p.server.Read(ctx, live, beside); err != nil {
 		return err
@@ -72,7 +92,7 @@ func (p *Restore) chooseTarget(ctx context.Context, replace bool) (err error) {
 	switch {
 	case replace && !whole && (!c.Exists(live) || c.Incomplete(live)):
 		return fault.Hint(fault.New(fault.Failed, "cannot replace individual tables: database %s is missing or only partially restored", live),
-			"restore the whole database: iwx-backup restore %s", database.Selector(p.of))
+			"restore the whole database: iwx-backup restore %s", p.selector)
 	case replace || whole && !c.Has(live):
 		p.Replaces = c.HasTables[live]
 		return nil
@@ -107,30 +127,50 @@ func (p *Restore) String() string {
 // unchanged or Incomplete, and running it again is safe. It never changes a password.
 func (p *Restore) Run(ctx context.Context) error {
 	s := p.server
-	unlock, err := s.Lock(p.of)
+	unlock, err := s.Lock(p.name)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 	ctx, cancel := fault.WithTimeout(ctx, database.DumpLimit, s.String())
 	defer cancel()
-	if err := s.LetInIfMissing(ctx, p.of, p.content); err != nil {
+	if err := p.letOwnerIn(ctx); err != nil {
 		return err
 	}
-	unaffected := func(u site.DatabaseUser) bool {
-		return p.content.Accounts[u.Name] != nil || s.GrantsOn(p.of.Name, u) == nil
-	}
-	p.Warnings = append(p.Warnings, s.PasswordWarnings(p.of.Site, lists.Filter(p.of.Site.DatabaseUsers, unaffected))...)
-	if p.Target != p.of.Name {
+	if p.Target != p.name {
 		return p.loadCopy(ctx)
 	}
 	return p.loadLive(ctx)
 }
 
+// letOwnerIn creates the accounts that a site's database lacks.
+func (p *Restore) letOwnerIn(ctx context.Context) error {
+	if p.of == nil {
+		return nil
+	}
+	s := p.server
+	if err := s.LetInIfMissing(ctx, p.of, p.content); err != nil {
+		return err
+	}
+	unaffected := func(u site.DatabaseUser) bool {
+		return p.content.Accounts[u.Name] != nil || s.GrantsOn(p.name, u) == nil
+	}
+	p.Warnings = append(p.Warnings, s.PasswordWarnings(p.of.Site, lists.Filter(p.of.Site.DatabaseUsers, unaffected))...)
+	return nil
+}
+
+// grantToOwner returns the statements that give the account of a site's database privileges on the database name.
+func (p *Restore) grantToOwner(privileges, name string) []string {
+	if p.of == nil {
+		return nil
+	}
+	return p.server.Grant(privileges, name, p.name)
+}
+
 // collation returns the collation that the target gets, "" for the default.
 func (p *Restore) collation() string {
-	live := p.content.Collations[p.of.Name]
-	if p.dump.only != nil && p.Target == p.of.Name {
+	live := p.content.Collations[p.name]
+	if p.dump.only != nil && p.Target == p.name {
 		return live
 	}
 	if p.dump.mysql != p.server.Mysql {
@@ -154,8 +194,8 @@ func (p *Restore) loadCopy(ctx context.Context) error {
 	if p.content.Has(name) {
 		return nil
 	}
-	loader, create := s.NewLoader(p.of.Name, name, p.of.Site.UID)
-	loader.Siblings = database.SiblingsOf(p.of)
+	loader, create := s.NewLoader(p.name, name, p.uid)
+	loader.Siblings = p.siblings
 	err := s.Exec(ctx, slices.Concat([]string{database.MarkBusy(name)}, RecreateStatements(name, p.collation()), create)...)
 	var failed []*database.SQLError
 	if err == nil {
@@ -166,14 +206,14 @@ func (p *Restore) loadCopy(ctx context.Context) error {
 		return err
 	}
 	p.warnOf(failed)
-	return s.Exec(ctx, slices.Concat(loader.Retire(p.dump.programs), s.Grant(copyPrivileges, name, p.of.Name), []string{database.DropDatabase(database.BusyName(name))})...)
+	return s.Exec(ctx, slices.Concat(loader.Retire(p.dump.programs), p.grantToOwner(copyPrivileges, name), []string{database.DropDatabase(database.BusyName(name))})...)
 }
 
 // loadLive loads the dump into a staging database, which shows whether it is good, and only then into the site's.
 func (p *Restore) loadLive(ctx context.Context) error {
-	s, live := p.server, p.of.Name
-	staging, create := s.NewLoader(live, database.StagingPrefix+database.Stem(live), p.of.Site.UID)
-	staging.Siblings = database.SiblingsOf(p.of)
+	s, live := p.server, p.name
+	staging, create := s.NewLoader(live, database.StagingPrefix+database.Stem(live), p.uid)
+	staging.Siblings = p.siblings
 	defer func() { // if this fails, the next run drops them
 		_ = s.Exec(context.WithoutCancel(ctx), append([]string{database.DropDatabase(staging.Database)}, staging.Retire(false)...)...)
 	}()
@@ -196,13 +236,15 @@ func (p *Restore) loadLive(ctx context.Context) error {
 	}
 
 	// Views and stored programs belong to the account that creates them, and that should be the customer's.
-	prepare := append([]string{"CREATE DATABASE IF NOT EXISTS " + database.QuoteName(live) + CharacterSet(p.collation())}, s.Grant("ALL", live, live)...)
-	owner, err := s.Customer(ctx, p.of)
-	if err != nil {
-		return err
+	prepare := append([]string{"CREATE DATABASE IF NOT EXISTS " + database.QuoteName(live) + CharacterSet(p.collation())}, p.grantToOwner("ALL", live)...)
+	var owner *database.Session
+	if p.of != nil {
+		if owner, err = s.Customer(ctx, p.of); err != nil {
+			return err
+		}
 	}
 	if owner == nil {
-		owner, create = s.NewLoader(live, live, p.of.Site.UID)
+		owner, create = s.NewLoader(live, live, p.uid)
 		owner.Siblings, prepare = staging.Siblings, append(prepare, create...)
 		defer func() { _ = s.Exec(context.WithoutCancel(ctx), owner.Retire(true)...) }() // nobody knows its password anyway
 	}
@@ -214,7 +256,7 @@ func (p *Restore) loadLive(ctx context.Context) error {
 
 // replace keeps the present state of the site's database, and puts the staged tables and the dump's programs there.
 func (p *Restore) replace(ctx context.Context, owner *database.Session, staged []string) error {
-	s, live := p.server, p.of.Name
+	s, live := p.server, p.name
 	old, err := s.Objects(ctx, live)
 	if err != nil {
 		return err
@@ -253,9 +295,12 @@ func (p *Restore) replace(ctx context.Context, owner *database.Session, staged [
 		return p.halfRestored(err)
 	}
 	p.warnOf(failed)
+	if err := p.restoreGrantees(ctx); err != nil {
+		return p.halfRestored(err)
+	}
 	finish := []string{"ALTER DATABASE " + database.QuoteName(live) + CharacterSet(p.collation()), database.DropDatabase(database.BusyName(live))}
 	if p.KeptIn != "" {
-		finish = append(s.Grant(copyPrivileges, p.KeptIn, live), finish...)
+		finish = append(p.grantToOwner(copyPrivileges, p.KeptIn), finish...)
 	}
 	return p.halfRestored(s.Exec(ctx, finish...))
 }
@@ -279,8 +324,8 @@ func divide(old []database.Object, broken []string, movable bool) (drop []databa
 
 // keep dumps the site's database, which has the objects old, to p.KeptDump. It returns the unreadable tables.
 func (p *Restore) keep(ctx context.Context, old []database.Object) (broken []string, err error) {
-	s, live := p.server, p.of.Name
-	if p.dump.only != nil && !p.Replaces { // the next hourly dump would have these tables alone
+	s, live := p.server, p.name
+	if p.dump.only != nil && !p.Replaces && p.of != nil { // the next hourly dump would have these tables alone
 		if _, err := Keep(s, p.of); err != nil {
 			return nil, err
 		}
@@ -288,8 +333,13 @@ func (p *Restore) keep(ctx context.Context, old []database.Object) (broken []str
 	if len(old) == 0 {
 		return nil, nil
 	}
-	p.KeptDump = keptPath(s, p.of, &p.now, p.content)
-	left, err := dumpTo(ctx, s, p.KeptDump, p.of, p.content.Collations[live], nil)
+	p.KeptDump = keptPath(p.keptBeside, live, &p.now, p.content)
+	var left omissions
+	if p.of != nil {
+		left, err = dumpTo(ctx, s, p.KeptDump, p.of, p.content.Collations[live], nil)
+	} else {
+		left, err = dumpGuarded(ctx, s, p.KeptDump, live, p.content)
+	}
 	if left.tables != nil {
 		p.Warnings = append(p.Warnings, p.KeptDump+" is missing tables that could not be read: "+human.JoinAtMost(left.tables, 10))
 	}
@@ -298,11 +348,12 @@ func (p *Restore) keep(ctx context.Context, old []database.Object) (broken []str
 
 func keptSuffix(now time.Time) string { return "_before" + now.Local().Format(TimeSuffix) }
 
-// keptPath returns a new file for the present state of a database. It advances now until its keptSuffix is unused.
-func keptPath(s *database.Server, of *site.Database, now *time.Time, c *database.Content) string {
+// keptPath returns a new file for the present state of the database name, beside its last dump. It advances now until
+// its keptSuffix is unused.
+func keptPath(last, name string, now *time.Time, c *database.Content) string {
 	for ; ; *now = now.Add(time.Second) {
-		file := strings.TrimSuffix(dumpPath(s, of), ".sql") + keptSuffix(*now) + ".sql"
-		if _, err := os.Lstat(file); err != nil && !c.Exists(database.Stem(of.Name)+keptSuffix(*now)) {
+		file := strings.TrimSuffix(last, ".sql") + keptSuffix(*now) + ".sql"
+		if _, err := os.Lstat(file); err != nil && !c.Exists(database.Stem(name)+keptSuffix(*now)) {
 			return file
 		}
 	}
@@ -318,7 +369,7 @@ func (p *Restore) movable(ctx context.Context) (bool, error) {
 	if d.only == nil || d.sequences || d.foreignKeys {
 		return d.only == nil && !d.sequences, nil
 	}
-	rows, err := p.server.Query(ctx, "SELECT table_name, referenced_table_name FROM information_schema.referential_constraints WHERE constraint_schema = "+database.QuoteText(p.of.Name))
+	rows, err := p.server.Query(ctx, "SELECT table_name, referenced_table_name FROM information_schema.referential_constraints WHERE constraint_schema = "+database.QuoteText(p.name))
 	return !slices.ContainsFunc(rows, func(row string) bool {
 		f := database.Columns(row)
 		return slices.Contains(d.only, f[0]) || slices.Contains(d.only, f[1])
@@ -328,20 +379,20 @@ func (p *Restore) movable(ctx context.Context) (bool, error) {
 // referencedFromOutside reports whether another database of the customer has a foreign key to this one. It asks about
 // each by name, or the server would open the tables of all customers.
 func (p *Restore) referencedFromOutside(ctx context.Context) (bool, error) {
-	queries := lists.Map(database.SiblingsOf(p.of), func(name string) string {
+	queries := lists.Map(p.siblings, func(name string) string {
 		return "SELECT unique_constraint_schema FROM information_schema.referential_constraints WHERE constraint_schema = " + database.QuoteText(name)
 	})
 	if len(queries) == 0 {
 		return false, nil
 	}
 	rows, err := p.server.QueryWithin(ctx, database.ExecLimit, queries...)
-	return slices.Contains(rows, p.of.Name), err
+	return slices.Contains(rows, p.name), err
 }
 
 // swap moves the tables old out of the site's database, and the staged ones in. It is one statement, so the site
 // never sees an empty database, in which a program such as WordPress would offer its installer to any visitor.
 func (p *Restore) swap(ctx context.Context, old, staged []string) error {
-	live := p.of.Name
+	live := p.name
 	aside := database.Stem(live) + keptSuffix(p.now)
 	var statements, moves []string
 	move := func(tables []string, from, to string) {
@@ -372,7 +423,7 @@ func (p *Restore) rollBack(ctx context.Context, owner *database.Session, tables 
 	}
 	ctx, cancel := fault.WithTimeout(ctx, database.DumpLimit, p.server.String())
 	defer cancel()
-	live := p.of.Name
+	live := p.name
 	kept, err := OpenSource(p.KeptDump, live, nil)
 	if err != nil {
 		return p.halfRestored(errors.Join(cause, err))
@@ -405,5 +456,5 @@ func (p *Restore) halfRestored(err error) error {
 	if p.KeptDump != "" {
 		hint += "; the previous state is in " + p.KeptDump
 	}
-	return fault.Hint(fault.Errorf("database %s is only partially restored: %w", p.of.Name, err), "%s\n%s", cmp.Or(fault.HintOf(err), "fix the cause"), hint)
+	return fault.Hint(fault.Errorf("database %s is only partially restored: %w", p.name, err), "%s\n%s", cmp.Or(fault.HintOf(err), "fix the cause"), hint)
 }

@@ -12,7 +12,7 @@ import (
 	"iwx/lib/sys/lists"
 )
 
-// All restores everything that the manager has lost: the files and databases of sites, and the mailboxes. With mail,
+// All restores everything that the manager has lost: the files of sites, all databases, and the mailboxes. With mail,
 // it also restores deleted messages into mailboxes that are not lost. One failure does not stop the rest.
 func (r *Recovery) All(mail bool) (err error) {
 	followed, failed := r.restoreFollowed() // first, since homes may be links into those
@@ -46,10 +46,12 @@ func (r *Recovery) All(mail bool) (err error) {
 	}
 	databases, err := r.restoreLostDatabases()
 	failed.Add(err)
+	unmanaged, err := r.restoreLostUnmanaged() // Sites' accounts may have privileges on them, so those come first.
+	failed.Add(err)
 	if mail = mail && hasAccounts(directory) || !mailLost.IsZero(); mail {
 		failed.Add(r.Mail("", "", ""))
 	}
-	if len(lost)+followed+databases == 0 && !mail && len(failed) == 0 {
+	if len(lost)+followed+databases+unmanaged == 0 && !mail && len(failed) == 0 {
 		r.Notef("nothing to restore: no site, database or mailbox is missing")
 	}
 	return nil

@@ -151,6 +151,19 @@ func (r *Recovery) loadDatabase(of *site.Database, request sqldump.Request) erro
 		return err
 	}
 	defer restore.Close()
+	if err := r.runRestore(restore); err != nil || r.DryRun {
+		return err
+	}
+	if restore.Target != of.Name {
+		r.Hint("this is a copy, which the site's user can read; to replace the live data instead, add --replace")
+		return nil
+	}
+	r.replaced = append(r.replaced, of)
+	return r.refreshLogin(of)
+}
+
+// runRestore runs the restore of a database, and reports the result; a dry run only describes it.
+func (r *Recovery) runRestore(restore *sqldump.Restore) error {
 	switch {
 	case r.DryRun && restore.Replaces:
 		return r.Printf("would replace %s, and keep a copy of the current data\n", restore)
@@ -158,7 +171,7 @@ func (r *Recovery) loadDatabase(of *site.Database, request sqldump.Request) erro
 		return r.Printf("would restore %s\n", restore)
 	}
 	ended := r.AnnounceIfSlow("restore " + restore.String())
-	err = restore.Run(r.ctx)
+	err := restore.Run(r.ctx)
 	ended()
 	if err != nil {
 		return err
@@ -166,16 +179,12 @@ func (r *Recovery) loadDatabase(of *site.Database, request sqldump.Request) erro
 	r.Notef("restored %s", restore)
 	r.WarnAll(restore.Warnings)
 	switch {
-	case restore.Target != of.Name:
-		r.Hint("this is a copy, which the site's user can read; to replace the live data instead, add --replace")
-		return nil
 	case restore.KeptIn != "":
 		r.Notef("the previous state is in %s, and the replaced tables are in database %s", restore.KeptDump, restore.KeptIn)
 	case restore.KeptDump != "":
 		r.Notef("the previous state is in %s", restore.KeptDump)
 	}
-	r.replaced = append(r.replaced, of)
-	return r.refreshLogin(of)
+	return nil
 }
 
 // Finish completes the restores. It pauses the restored databases of suspended sites again, and has them dumped: the

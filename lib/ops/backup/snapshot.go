@@ -30,8 +30,9 @@ import (
 	"iwx/lib/sys/panics"
 )
 
-// Snapshot dumps the sites' databases and, if a repository is set, takes a snapshot of all sites, mailboxes and the
-// manager's state, and stores the binary logs. Once a day it also removes expired snapshots. It records the result for the
+// Snapshot dumps the sites' databases and, if a repository is set, takes a snapshot of all sites, mailboxes, other
+// databases and the manager's state, and stores the binary logs.
+// Once a day it also removes expired snapshots. It records the result for the
 // status. Without a repository it fails, unless the snapshot is optional. If the snapshot lacks something, the error is
 // fault.Unhealthy. Unless name is "", the snapshot is kept under it.
 func Snapshot(ctx context.Context, server *local.Server, optional bool, name string) error {
@@ -148,6 +149,7 @@ type snapshotRun struct {
 	name       string
 	lacks      snapshot.Lacks
 	sites      []*site.Site
+	excluded   []string // the unmanaged databases that the settings leave out
 }
 
 func (r *snapshotRun) warn(text string) {
@@ -331,13 +333,16 @@ func (r *snapshotRun) save() (*snapshot.Saved, error) {
 	if err := r.repository.Prepare(r.ctx, r.record.At.IsZero()); err != nil {
 		return nil, err
 	}
+	if err := r.dumpUnmanaged(); err != nil {
+		return nil, err
+	}
 	homes := lists.Map(r.sites, func(s *site.Site) string { return path.Dir(s.Dir) })
 	var needed []string
 	for _, s := range r.sites {
 		needed = append(needed, realPath(r.Server, s.Home), realPath(r.Server, s.DocumentRoot()))
 	}
 	return r.repository.Save(r.ctx, snapshot.Content{Paths: snapshot.Source(r.Server), Homes: lists.Unique(homes),
-		Partial: r.partial, Lacks: r.lacks, Needed: needed, Name: r.name})
+		Partial: r.partial, Lacks: r.lacks, Needed: needed, Name: r.name, ExcludedDatabases: r.excluded})
 }
 
 func (r *snapshotRun) prune() error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"hash/crc32"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -15,7 +16,6 @@ import (
 	"iwx/lib/database/recovery"
 	"iwx/lib/database/sqldump"
 	"iwx/lib/local"
-	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
@@ -126,15 +126,9 @@ func (v *verifier) run() error {
 	if err := atomicfile.MkdirAll(v.onDisk(snapshot.Work), 0o700); err != nil {
 		return err
 	}
-	all, err := database.Sites(v.ctx, v.Store)
+	due, err := v.dueDatabases()
 	if err != nil {
 		return err
-	}
-	due := map[string]*site.Database{} // by the path of the dump
-	for _, s := range all {
-		if v.results[partOf(s)] != nil {
-			due[sqldump.DumpOf(s)] = s
-		}
 	}
 	sample, dumps, err := v.pick(due)
 	if err != nil && len(v.problems) == 0 { // else damage that is reported already
@@ -146,8 +140,35 @@ func (v *verifier) run() error {
 	return v.loadDumps(dumps, due)
 }
 
-func partOf(of *site.Database) int {
-	return int(crc32.ChecksumIEEE([]byte(of.Name))%snapshot.Parts) + 1
+// dueDatabase is a database whose dump is to be loaded.
+type dueDatabase struct {
+	name  string
+	owner string // for messages
+}
+
+// dueDatabases returns the databases in the chosen parts, by the path of their dumps.
+func (v *verifier) dueDatabases() (map[string]dueDatabase, error) {
+	ofSites, err := database.Sites(v.ctx, v.Store)
+	if err != nil {
+		return nil, err
+	}
+	unmanaged, err := v.knownDatabases()
+	if err != nil && len(v.problems) == 0 { // Otherwise it is damage that has been reported.
+		return nil, err
+	}
+	due := map[string]dueDatabase{}
+	for _, of := range ofSites {
+		due[sqldump.DumpOf(of)] = dueDatabase{of.Name, "site " + of.Site.Domain}
+	}
+	for _, d := range unmanaged.List {
+		due[snapshot.DumpOf(d.Name)] = dueDatabase{d.Name, "the manager's MariaDB"}
+	}
+	maps.DeleteFunc(due, func(_ string, d dueDatabase) bool { return v.results[partOf(d.name)] == nil })
+	return due, nil
+}
+
+func partOf(name string) int {
+	return int(crc32.ChecksumIEEE([]byte(name))%snapshot.Parts) + 1
 }
 
 // readData checks the repository, and repairs it if it is damaged.
@@ -215,7 +236,7 @@ const (
 
 // pick returns a random sample of the files in the newest snapshot, with the state backup, and those of the dumps
 // that it has.
-func (v *verifier) pick(due map[string]*site.Database) (sample, dumps []snapshot.Copy, err error) {
+func (v *verifier) pick(due map[string]dueDatabase) (sample, dumps []snapshot.Copy, err error) {
 	if len(v.snapshots) == 0 {
 		return nil, nil, v.notFound("any files")
 	}
@@ -226,7 +247,7 @@ func (v *verifier) pick(due map[string]*site.Database) (sample, dumps []snapshot
 		c := snapshot.Copy{Snapshot: newest, Path: f.Path, Files: 1, Size: f.Size}
 		switch {
 		case f.Type != "file":
-		case due[f.Path] != nil:
+		case due[f.Path].name != "":
 			dumps = append(dumps, c)
 		case f.Path == snapshot.StateBackup:
 			always = append(always, c)
@@ -278,7 +299,7 @@ func (v *verifier) try(copies []snapshot.Copy, use func(c snapshot.Copy, file st
 const dumpBytes = 1 << 30
 
 // loadDumps loads dumps from the snapshot into a throwaway database server.
-func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]*site.Database) error {
+func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]dueDatabase) error {
 	if len(dumps) == 0 {
 		return nil
 	}
@@ -305,14 +326,14 @@ func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]*site.Databas
 		}
 		err := v.try(dumps[:n], func(c snapshot.Copy, file string) error {
 			of := due[c.Path]
-			wait.Report(v.ctx, "%d of %d, %s", v.dumps+1, total, of.Site.Domain)
-			err := sqldump.Verify(v.ctx, sandbox, of.Name, file)
+			wait.Report(v.ctx, "%d of %d, %s", v.dumps+1, total, of.name)
+			err := sqldump.Verify(v.ctx, sandbox, of.name, file)
 			if errors.Is(err, sqldump.ErrMySQLDump) {
 				untested()
 				return nil
 			}
 			if err != nil && v.ctx.Err() == nil {
-				v.problem(partOf(of), fault.Hint(fault.Errorf("site %s: the dump of database %s failed to load: %w", of.Site.Domain, of.Name, err),
+				v.problem(partOf(of.name), fault.Hint(fault.Errorf("%s: the dump of database %s failed to load: %w", of.owner, of.name, err),
 					"fix the database, then run: iwx-backup create; iwx-backup verify"))
 			}
 			v.dumps++

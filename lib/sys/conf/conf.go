@@ -88,6 +88,8 @@ type Backup struct {
 	Exclude []string `toml:"exclude" scope:"cluster" rule:"exclusion" doc:"Files and directories of sites that snapshots leave out, at any depth, such as wp-content/cache or *.log."`
 	Follow  []string `toml:"follow" scope:"cluster" rule:"path" doc:"Directories outside the shares that snapshots include, because symbolic links lead there from homes or mailboxes."`
 
+	ExcludeDatabases []string `toml:"exclude_databases" scope:"cluster" doc:"Databases on the manager's MariaDB that snapshots leave out, or * for all. It applies only to those that iwx did not create."`
+
 	SkipCaches bool          `toml:"skip_caches" scope:"cluster" default:"true" doc:"Leave out the content of directories with a CACHEDIR.TAG, except for virtual environments and document roots."`
 	AppendOnly bool          `toml:"append_only" scope:"cluster" default:"false" doc:"Never delete from the repository. Set this if its server does not allow deletions, and remove old snapshots there."`
 	Timeout    time.Duration `toml:"timeout" scope:"cluster" default:"10m" min:"1s" max:"24h" doc:"Give up when restic(1) has made no progress for this long."`

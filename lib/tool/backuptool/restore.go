@@ -29,7 +29,7 @@ type Restore struct {
 	MailDomain   string   `placeholder:"DOMAIN" complete:"site" help:"Restore a deleted mail domain, or its deleted logins and aliases."`
 	Folder       string   `placeholder:"NAME" help:"With --mailbox, restore only this folder and its subfolders."`
 	Database     bool     `help:"Restore the database instead of the files; if it still exists, restore to a copy."`
-	DatabaseName string   `placeholder:"NAME" complete:"database" help:"Restore this database of the site's user, instead of the site's own. Implies --database."`
+	DatabaseName string   `placeholder:"NAME" complete:"database" help:"Restore this database of the site's user, or without a site, one that iwx did not create. Implies --database."`
 	Table        []string `placeholder:"NAME" sep:"none" help:"Restore only this database table. May be repeated."`
 	Dump         string   `placeholder:"FILE" complete:"file" help:"Restore the database from this dump, such as one that --replace saved in the site's directory."`
 	Replace      bool     `help:"Replace the live files and database, keeping a copy of their current state."`
@@ -98,6 +98,8 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 		return r.Mail(address, v.Folder, v.To)
 	case v.Mail:
 		return r.Mail("", "", "")
+	case v.isUnmanaged():
+		return r.Unmanaged(v.DatabaseName, sqldump.Request{Dump: v.Dump, Tables: v.Table, Replace: v.Replace})
 	}
 
 	if row, _ := sites.Find(c, server, v.Domain); row != nil && row.Deleted && v.To == "" { // findSite reports errors.
@@ -193,6 +195,9 @@ func (v *Restore) isDatabase() bool {
 	return v.Database || v.Table != nil || v.Dump+v.DatabaseName+v.Until != ""
 }
 
+// isUnmanaged reports whether the flags choose a database that belongs to no site.
+func (v *Restore) isUnmanaged() bool { return v.Domain == "" && v.DatabaseName != "" }
+
 // check fails if the flags do not go together.
 func (v *Restore) check() error {
 	usage := func(text, hint string) error { return fault.Hint(fault.New(fault.Usage, "%s", text), "%s", hint) }
@@ -201,6 +206,9 @@ func (v *Restore) check() error {
 	case v.MailDomain != "" && (isDatabase || isMail || v.All || v.Replace || v.Account || v.Domain+v.Path+v.To+v.Folder != ""):
 		return usage("--mail-domain can only be combined with --at, --user and --dry-run", "iwx-backup restore --mail-domain DOMAIN")
 	case v.MailDomain != "":
+	case v.isUnmanaged() && (isMail || v.All || v.Account || v.Until+v.Path+v.To+v.User+v.Folder != "" || v.Dump != "" && v.At != ""):
+		return usage("without a site, --database-name can only be combined with --at or --dump, --table, --replace and --dry-run", "iwx-backup restore --database-name NAME")
+	case v.isUnmanaged():
 	case isDatabase && (v.Domain == "" || v.Path != "" || v.To != ""):
 		return usage("--database, --table and --dump require a site and cannot be combined with --path or --to", "iwx-backup restore DOMAIN --database\niwx-backup restore --all")
 	case v.Account && (!v.Replace || isDatabase || v.Path != ""):

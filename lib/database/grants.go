@@ -1,0 +1,190 @@
+package database
+
+import (
+	"context"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"iwx/lib/sys/input"
+)
+
+// This file saves and restores the accounts of databases that iwx did not create.
+
+// OwnPrefix begins the names of the databases and accounts that iwx creates for its own work.
+const OwnPrefix = "iwx."
+
+// A Grantee is an account or a role, as the statements that create it. The server has written all of them.
+type Grantee struct {
+	User   string   `json:"user"`
+	Host   string   `json:"host"` // "" for a role
+	Create string   `json:"create"`
+	Grants []string `json:"grants"`
+
+	OfSite bool `json:"of_site,omitempty"` // iwx creates it, so only its privileges are restored
+	Global bool `json:"global,omitempty"`  // it reaches the database only through privileges on all of them
+}
+
+// String returns the account or role as SQL names it.
+func (g Grantee) String() string {
+	if g.Host == "" {
+		return QuoteName(g.User)
+	}
+	return AccountName(g.User, g.Host)
+}
+
+// isBuiltIn reports whether every server has such an account of its own, or iwx has created it for its own work.
+func isBuiltIn(user, host string) bool {
+	if user == "" || user == "PUBLIC" || strings.HasPrefix(user, OwnPrefix) {
+		return true
+	}
+	return host == "localhost" && slices.Contains([]string{"root", "mysql", "mariadb.sys", "debian-sys-maint"}, user)
+}
+
+// Grantees returns the accounts and roles in c, except for the built-in ones.
+func (s *Server) Grantees(ctx context.Context, c *Content) ([]Grantee, error) {
+	const separator = "next"
+	var list []Grantee
+	statements := []string{"SET sql_mode = '', sql_quote_show_create = 1"}
+	for _, user := range slices.Sorted(maps.Keys(c.Accounts)) {
+		for _, host := range c.Accounts[user] {
+			if isBuiltIn(user, host) {
+				continue
+			}
+			g := Grantee{User: user, Host: host}
+			show := "SHOW CREATE USER " + g.String()
+			if host == "" {
+				show = "SELECT " + QuoteText("CREATE ROLE "+g.String())
+			}
+			list = append(list, g)
+			statements = append(statements, show, "SHOW GRANTS FOR "+g.String(), "SELECT '"+separator+"'")
+		}
+	}
+	rows, err := s.Query(ctx, statements...)
+	if err != nil {
+		return nil, err
+	}
+	i := 0
+	for _, row := range rows {
+		switch text := Columns(row)[0]; {
+		case text == separator:
+			i++
+		case list[i].Create == "":
+			list[i].Create = text
+		default:
+			list[i].Grants = append(list[i].Grants, text)
+		}
+	}
+	return list, nil
+}
+
+const backquoted = "`(?:[^`]|``)*`"
+
+var (
+	// grantScope matches a grant of privileges. Its groups are the database and the object, either of which may be *.
+	grantScope  = input.Pattern("^GRANT (?:[^`]|" + backquoted + `)*? ON [A-Z ]*(\*|` + backquoted + `)\.(\*|` + backquoted + ") TO ")
+	patternPart = input.Pattern(`(?s)\\?.`)
+)
+
+// isGrantOn reports whether a statement grants privileges on a database in particular, or on something in it.
+func isGrantOn(grant, name string) bool {
+	m := grantScope().FindStringSubmatch(grant)
+	if m == nil || m[1] == "*" {
+		return false
+	}
+	if m[2] != "*" {
+		return m[1] == QuoteName(name)
+	}
+	pattern := patternPart().ReplaceAllStringFunc(m[1], func(part string) string {
+		switch part {
+		case "%":
+			return ".*"
+		case "_":
+			return "."
+		}
+		return regexp.QuoteMeta(strings.TrimPrefix(part, `\`))
+	})
+	matches, _ := regexp.MatchString("(?s)^"+pattern+"$", QuoteName(name)) // All other characters are quoted.
+	return matches
+}
+
+// isGeneral reports whether a statement is about no database in particular: it grants global privileges or a role.
+func isGeneral(grant string) bool {
+	m := grantScope().FindStringSubmatch(grant)
+	return m == nil || m[1] == "*"
+}
+
+// hasRole reports whether one of the roles in a list has been granted to g.
+func (g Grantee) hasRole(list []Grantee) bool {
+	return slices.ContainsFunc(g.Grants, func(grant string) bool {
+		return slices.ContainsFunc(list, func(role Grantee) bool { return strings.HasPrefix(grant, "GRANT "+role.String()+" TO ") })
+	})
+}
+
+// GranteesOf returns those of all that can use a database, without their privileges on other databases.
+func GranteesOf(name string, all []Grantee) []Grantee {
+	var roles, list []Grantee
+	onDatabase := func(grant string) bool { return isGrantOn(grant, name) }
+	for _, g := range all { // The grants of a role include those of the roles that it has.
+		if g.Host == "" && slices.ContainsFunc(g.Grants, onDatabase) {
+			roles = append(roles, g)
+		}
+	}
+	for _, g := range all {
+		g.Global = !slices.ContainsFunc(g.Grants, onDatabase) && !g.hasRole(roles)
+		g.Grants = slices.DeleteFunc(slices.Clone(g.Grants), func(grant string) bool { return !onDatabase(grant) && !isGeneral(grant) })
+		hasPrivileges := slices.ContainsFunc(g.Grants, func(grant string) bool { return !strings.HasPrefix(grant, "GRANT USAGE ON ") })
+		if hasPrivileges || g.Host == "" {
+			list = append(list, g)
+		}
+	}
+	for more := true; more; { // An account needs all of its roles, and these can have further ones.
+		more = false
+		for i, role := range list {
+			isNeeded := func(g Grantee) bool { return !g.Global && g.hasRole([]Grantee{role}) }
+			if role.Host == "" && role.Global && slices.ContainsFunc(list, isNeeded) {
+				list[i].Global, more = false, true
+			}
+		}
+	}
+	return list
+}
+
+// RestoreGrantees creates those of a database's accounts that the server lacks, and returns their names. An account that
+// exists is never replaced. It gets its privileges on the database back only if its login is still the same, since it
+// may otherwise be somebody else's. Whatever is not restored yields a warning.
+func (s *Server) RestoreGrantees(ctx context.Context, list []Grantee) (created, warnings []string, err error) {
+	c, err := s.Read(ctx, "mysql")
+	if err != nil {
+		return nil, nil, err
+	}
+	present, err := s.Grantees(ctx, c)
+	if err != nil {
+		return nil, nil, err
+	}
+	var creations, grants []string
+	for _, g := range list {
+		i := slices.IndexFunc(present, func(p Grantee) bool { return p.String() == g.String() })
+		switch {
+		case i < 0 && !g.OfSite:
+			created = append(created, g.String())
+			creations = append(creations, g.Create)
+			grants = append(grants, g.Grants...)
+		case i >= 0 && present[i].Create == g.Create:
+			grants = append(grants, slices.DeleteFunc(slices.Clone(g.Grants), isGeneral)...)
+		case !g.Global:
+			warnings = append(warnings, "the privileges of account "+g.String()+" were not restored, because its login has changed since the snapshot")
+		}
+	}
+	for _, statement := range slices.Concat(creations, grants) { // One can fail by itself, as for a table that is gone.
+		_, err := s.Query(ctx, "SET sql_mode = 'NO_AUTO_CREATE_USER'", statement)
+		if ctx.Err() != nil {
+			return nil, nil, err
+		}
+		if err != nil {
+			warnings = append(warnings, "an account or a privilege was not restored: "+err.Error())
+		}
+	}
+	return created, warnings, nil
+}

@@ -1,0 +1,165 @@
+package backup
+
+import (
+	"path/filepath"
+	"slices"
+
+	"iwx/lib/database"
+	"iwx/lib/database/sqldump"
+	"iwx/lib/snapshot"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
+)
+
+// This file restores the databases that belong to no site; see unmanaged.go.
+
+// Unmanaged restores a database that iwx did not create as request says, from the newest snapshot that has it unless
+// request.Dump names a file.
+func (r *Recovery) Unmanaged(name string, request sqldump.Request) error {
+	owned, err := readManaged(r.ctx, r.Server)
+	if err != nil {
+		return err
+	}
+	if of := owned.databases[name]; of != nil {
+		return fault.Hint(fault.New(fault.Usage, "database %s belongs to site %s", name, of.Site.Domain), "iwx-backup restore %s", database.Selector(of))
+	}
+	if database.IsSystem(name) {
+		return fault.New(fault.Usage, "database %s belongs to MariaDB itself, and is in no snapshot", name)
+	}
+	if request.Dump == "" {
+		return r.unmanagedFromSnapshot(name, request, false)
+	}
+	if request.Dump, err = filepath.Abs(request.Dump); err != nil {
+		return err
+	}
+	if err := onlyRoot(filepath.Dir(request.Dump)); err != nil {
+		return fault.Hint(err, "copy the dump to /root first")
+	}
+	if err := sqldump.CheckUnmanagedDump(name, request.Dump); err != nil {
+		return err
+	}
+	here, _ := localDatabases(r.ctx, r.Server) // It only names the databases to which foreign keys may lead.
+	return r.loadUnmanaged(snapshot.Database{Name: name}, here, request)
+}
+
+// UnmanagedDumps returns the dumps of an unmanaged database, the newest first, and the repository's location.
+func (r *Recovery) UnmanagedDumps(name string) (copies []snapshot.Copy, location string, err error) {
+	if err := r.connect(); err != nil {
+		return nil, "", err
+	}
+	defer r.AnnounceIfSlow("search the snapshots for database " + name)()
+	copies, err = r.repository.Copies(r.ctx, []string{snapshot.DumpOf(name)}, r.snapshots...)
+	return copies, r.repository.Location, err
+}
+
+// unmanagedFromSnapshot restores an unmanaged database from the newest snapshot that has its dump. Accounts that reach it
+// only through privileges on all databases are mostly administrators, so they return only with withGlobal.
+func (r *Recovery) unmanagedFromSnapshot(name string, request sqldump.Request, withGlobal bool) error {
+	if err := r.open(); err != nil {
+		return err
+	}
+	dump := snapshot.DumpOf(name)
+	copies, err := r.repository.Newest(r.ctx, []string{dump}, r.snapshots, func(snapshot.Copy) bool { return true })
+	if err != nil {
+		return err
+	}
+	found, exists := copies[dump]
+	if !exists {
+		return fault.Hint(r.notFound("database "+name), "see what the snapshots leave out: iwx-backup list\n"+
+			"for the database of a site, name the site too: iwx-backup restore DOMAIN %s", sqldump.UnmanagedSelector(name))
+	}
+	all, err := r.repository.Databases(r.ctx, found.Snapshot)
+	if err != nil {
+		return err
+	}
+	d := all.Find(name)
+	d.Name = name
+	d.Grantees = slices.DeleteFunc(d.Grantees, func(g database.Grantee) bool { return g.Global && !withGlobal })
+	work := r.onDisk(snapshot.Work)
+	if err := atomicfile.MkdirAll(work, 0o700); err != nil {
+		return err
+	}
+	return r.restore(work, func(stage staged) error {
+		request.Dump = stage.path(dump)
+		return r.loadUnmanaged(d, all, request)
+	}, found)
+}
+
+// loadUnmanaged restores an unmanaged database from request.Dump, and reports the result. all has it and the others.
+func (r *Recovery) loadUnmanaged(d snapshot.Database, all snapshot.Databases, request sqldump.Request) error {
+	target := sqldump.Unmanaged{Name: d.Name, Grantees: d.Grantees, KeepIn: r.onDisk(snapshot.Work)}
+	for _, other := range all.List {
+		if other.Name != d.Name {
+			target.Siblings = append(target.Siblings, other.Name)
+		}
+	}
+	server := database.AtSocket(r.Server)
+	server.Locks = r.Run
+	request.Now = r.Now()
+	restore, err := sqldump.PlanUnmanaged(r.ctx, server, target, request)
+	if err != nil {
+		return err
+	}
+	defer restore.Close()
+	if err := r.runRestore(restore); err != nil || r.DryRun {
+		return err
+	}
+	if restore.Created != nil {
+		r.Notef("restored its accounts: %s", human.JoinAtMost(restore.Created, 20))
+	}
+	if restore.Target != d.Name {
+		r.Hint("this is a copy; to replace the live data instead, add --replace")
+	}
+	return nil
+}
+
+// restoreLostUnmanaged restores the unmanaged databases that the last snapshot up to r.At knows, and the server lacks.
+// It returns their number, including those that fail.
+func (r *Recovery) restoreLostUnmanaged() (int, error) {
+	known, err := r.knownDatabases()
+	if err != nil || len(known.List) == 0 {
+		return 0, err
+	}
+	content, err := database.AtSocket(r.Server).Read(r.ctx)
+	if err != nil {
+		return 0, fault.Errorf("cannot restore the databases that iwx did not create: %w", err)
+	}
+	owned, err := readManaged(r.ctx, r.Server)
+	if err != nil {
+		return 0, err
+	}
+	var failed fault.List
+	lost := 0
+	for _, d := range known.List {
+		if !isMissing(d, content) || !owned.isUnmanaged(d.Name, content) || isExcluded(r.Server, d.Name) || r.ctx.Err() != nil {
+			continue
+		}
+		lost++
+		err := r.unmanagedFromSnapshot(d.Name, sqldump.Request{}, true)
+		failed.Add(fault.Wrap(err, "database %s", d.Name))
+	}
+	return lost, failed.Join()
+}
+
+// knownDatabases returns the unmanaged databases of the last snapshot up to r.At.
+func (r *Recovery) knownDatabases() (snapshot.Databases, error) {
+	if r.Config.Backup.Repository == "" {
+		return snapshot.Databases{}, nil
+	}
+	if here, isCurrent := localDatabases(r.ctx, r.Server); isCurrent && r.At.IsZero() {
+		return here, nil
+	}
+	last, err := r.Store.LastSnapshot(r.ctx, r.Config.Backup.Repository)
+	if err != nil {
+		return snapshot.Databases{}, err
+	}
+	err = r.open()
+	if err != nil && last.At.IsZero() { // The repository may not have been created yet.
+		return snapshot.Databases{}, nil
+	}
+	if err != nil {
+		return snapshot.Databases{}, err
+	}
+	return r.repository.Databases(r.ctx, r.snapshots[0])
+}

@@ -1,0 +1,70 @@
+package snapshot
+
+import (
+	"context"
+	"encoding/json"
+	"net/url"
+	"path"
+	"time"
+
+	"iwx/lib/database"
+	"iwx/lib/database/sqldump"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
+)
+
+// DatabaseDumps is the directory with the dumps of the databases that iwx did not create. It is not on a share, where
+// every node could read them.
+const DatabaseDumps = Inventory + "/databases"
+
+// DatabasesFile describes those databases: it has Databases as JSON. Snapshots of earlier versions lack it.
+const DatabasesFile = Inventory + "/databases.json"
+
+// DumpOf returns the path of the dump of an unmanaged database, on the manager and in snapshots.
+func DumpOf(name string) string { return path.Join(DatabaseDumps, sqldump.UnmanagedFile(name)) }
+
+// Databases lists the unmanaged databases on the manager's MariaDB.
+type Databases struct {
+	At   time.Time  `json:"at"` // when the snapshot began
+	List []Database `json:"list"`
+}
+
+// Database is a database that iwx did not create.
+type Database struct {
+	Name      string             `json:"name"`
+	HasTables bool               `json:"has_tables"`
+	Instance  string             `json:"instance"` // the server that had it; see database.Server.Instance
+	Grantees  []database.Grantee `json:"grantees"`
+}
+
+// Find returns the named database, or the zero value.
+func (d Databases) Find(name string) Database {
+	for _, entry := range d.List {
+		if entry.Name == name {
+			return entry
+		}
+	}
+	return Database{}
+}
+
+// Databases returns the unmanaged databases of a snapshot.
+func (r *Repository) Databases(ctx context.Context, s Snapshot) (d Databases, err error) {
+	text, err := r.ReadFile(ctx, s, DatabasesFile)
+	if err != nil || text == nil {
+		return d, err
+	}
+	err = json.Unmarshal(text, &d)
+	return d, fault.Wrap(err, "%s in snapshot %.8s", DatabasesFile, s.ID)
+}
+
+// excludedTag begins the tags that name the databases which backup.exclude_databases has kept out of a snapshot.
+const excludedTag = "excluded-database:"
+
+// Skipped returns what the snapshot leaves out on purpose: the excluded databases, and the caches.
+func (s Snapshot) Skipped() (list []string) {
+	for _, escaped := range lists.CutPrefix(s.Tags, excludedTag) {
+		name, _ := url.QueryUnescape(escaped) // Save has escaped it.
+		list = append(list, "database "+name)
+	}
+	return append(list, s.Caches("/")...)
+}
