@@ -68,6 +68,7 @@
 //	exec lbcompare VERB ARG...  compare a web server's answers with those through a virtual IP; see its package
 //	exec cpmove [OPTION...] FILE  write a cPanel archive; -h lists the options
 //	exec roundtrip SEED...  export, import and roll back generated accounts
+//	exec sqlvalues VERB KIND SEED  print SQL for a database with all column types; see its package
 //	exec sequence [FLAG...]  run random operations on accounts; see its package
 //	exec mailmodel ARG...  send generated mail, and compare the result with a model; see its package
 //	fill NODES           fill the state of a cluster of web1 and web2, see released.go

@@ -33,6 +33,7 @@ import (
 	"iwx/testscripts/property/mailmodel"
 	"iwx/testscripts/property/roundtrip"
 	"iwx/testscripts/property/sequence"
+	"iwx/testscripts/property/sqlvalues"
 	"iwx/testscripts/property/webcompare"
 )
 
@@ -73,6 +74,7 @@ func Main(m *testing.M) {
 	commands["mailmodel"] = func() { mailmodel.Main(os.Args[1:]) }
 	commands["webcompare"] = func() { os.Exit(webcompare.Main(os.Args[1:], os.Stderr)) }
 	commands["lbcompare"] = func() { os.Exit(lbcompare.Main(os.Args[1:], os.Stdout, os.Stderr)) }
+	commands["sqlvalues"] = func() { os.Exit(sqlvalues.Main(os.Args[1:], os.Stdout, os.Stderr)) }
 	commands["cpmove"] = func() { os.Exit(cpmove.Main(os.Args[1:], os.Stderr)) }
 	commands["cheapen-restic-key"] = func() {
 		if err := cheapenResticKey(os.Getenv("RESTIC_REPOSITORY"), os.Getenv("RESTIC_PASSWORD_FILE")); err != nil {

@@ -21,9 +21,10 @@ import (
 	"iwx/lib/sys/lists"
 )
 
-// mariadb-dump rounds FLOAT values to six digits. In a table without a key, a logged UPDATE or DELETE finds its row by
-// comparing all values, so it misses a row that came from a dump. This file rounds the values that such an event looks
-// for, and never those that it writes (mariadb.com/kb/en/rows_event_v1v2-rows_compressed_event_v1).
+// The dumps of versions up to 0.2.3387 have FLOAT values rounded to six digits. In a table without a key, a logged UPDATE
+// or DELETE finds its row by comparing all values, so it misses a row that came from such a dump. This file rounds the
+// values that such an event looks for,
+// and never those that it writes (mariadb.com/kb/en/rows_event_v1v2-rows_compressed_event_v1).
 
 // roundedTable is a table whose rows are identified by values that a dump has rounded.
 type roundedTable struct {

@@ -228,7 +228,7 @@ func (h *history) inspect(t *logged, kind byte, body []byte, end int64, wanted b
 		name, rest := counted(body[8:])
 		if table, _ := counted(rest); name == h.database {
 			if t.ours, t.tables = true, append(t.tables, string(body[:6])); wanted && slices.Contains(h.loose, table) && !t.at.After(h.from.At) {
-				return fault.Hint(fault.New(fault.Failed, "table %s was %w of %s, and only InnoDB tables are dumped as of one moment", table, ErrChangedInDump, timeText(h.from.At)),
+				return fault.Hint(fault.New(fault.Failed, "table %s was %w of %s, and was not locked for it", table, ErrChangedInDump, timeText(h.from.At)),
 					"restore a dump alone, with --at instead of --until")
 			}
 		}

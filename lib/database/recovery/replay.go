@@ -151,7 +151,7 @@ func replayIn(ctx context.Context, b *database.Sandbox, of *site.Database, d *sq
 		err = s.Exec(ctx, loader.ForAccounts("GRANT BINLOG REPLAY, SET USER ON *.* TO %s")...)
 	}
 	var rounded map[string]*roundedTable
-	if err == nil {
+	if err == nil && !d.Exact {
 		rounded, err = findRoundedTables(ctx, s, name)
 	}
 	if err == nil {

@@ -174,13 +174,12 @@ func (r *Replica) dumpAll(ctx context.Context, path, name string) error {
 	if err != nil {
 		return err
 	}
-	args := sqldump.IgnoreTables(name, broken)
 	to, err := atomicfile.Create(path, 0o600)
 	if err != nil {
 		return err
 	}
 	defer to.Close()
-	if err := sqldump.RunDumper(ctx, s, to, database.StallLimit, name, append(args, "--", name)...); err != nil {
+	if err := sqldump.Write(ctx, s, to, name, broken); err != nil {
 		return err
 	}
 	return to.Commit()

@@ -90,7 +90,7 @@ func (f *foreignFilter) adapt() ([]byte, error) {
 		// mysqldump --compact omits the settings that its rows depend on.
 		return []byte("SET @saved_cs_client = @@character_set_client, foreign_key_checks = 0, time_zone = '+00:00', sql_mode = " + dumpMode), nil
 	case settingStart().Match(text):
-		text = bytes.Replace(text, []byte("@@SQL_MODE, SQL_MODE='NO_AUTO_VALUE_ON_ZERO'"), []byte("@@SQL_MODE, SQL_MODE="+dumpMode), 1)
+		text = withDumpMode(text)
 	case createTable().Match(text):
 		text = bytes.ReplaceAll(f.unqualify(text), []byte("/*!80023 INVISIBLE */"), []byte("INVISIBLE"))
 		if f.isNew && bytes.Contains(text, []byte(" COLLATE="+mysqlDefault)) { // Routines and new tables have to match the tables.
@@ -168,6 +168,11 @@ func (f *foreignFilter) allowGeneratedNull(create []byte) []byte {
 
 // dumpMode is the sql_mode in which the server accepts every value that a table can hold.
 const dumpMode = "'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'"
+
+// withDumpMode returns a SET statement with dumpMode in place of the mode that a dump begins with.
+func withDumpMode(setting []byte) []byte {
+	return bytes.Replace(setting, []byte("@@SQL_MODE, SQL_MODE='NO_AUTO_VALUE_ON_ZERO'"), []byte("@@SQL_MODE, SQL_MODE="+dumpMode), 1)
+}
 
 // unqualify removes the name of the dumped database where it cannot be that of a table.
 func (f *foreignFilter) unqualify(text []byte) []byte {

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Starting mariadb-dump takes longer than dumping a small database, so small ones share a run.
@@ -111,16 +112,28 @@ func dumpBatch(ctx context.Context, s *database.Server, databases []*site.Databa
 	}
 	ctx, cancel := context.WithTimeout(ctx, database.ExecLimit)
 	defer cancel()
+	if !s.Mysql {
+		tables, err := describeTables(ctx, s, database.Names(databases)...)
+		if err != nil {
+			return databases
+		}
+		needsOwnRows := func(of *site.Database) bool { return slices.ContainsFunc(tables[of.Name], (*table).needsOwnRows) }
+		rest = lists.Filter(databases, needsOwnRows)
+		databases = slices.DeleteFunc(slices.Clone(databases), needsOwnRows)
+	}
+	if len(databases) < 2 {
+		return append(rest, databases...)
+	}
 	names := database.Names(databases)
 	var out limitedBuffer
 	args := append([]string{"--no-create-db", "--databases"}, names...)
 	position, err := dumpWithPosition(ctx, s, positions, &out, min(s.Patience, batchPatience), "", args...)
 	if err != nil {
-		return databases
+		return append(rest, databases...)
 	}
 	dumps := splitBatch(out.data, names)
 	if dumps == nil {
-		return databases
+		return append(rest, databases...)
 	}
 	for i, of := range databases {
 		u := openUpdate(dumpPath(s, of))

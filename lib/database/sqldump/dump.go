@@ -220,6 +220,15 @@ func IgnoreTables(database string, tables []string) []string {
 
 // RunDumper runs mariadb-dump, and gives up if it writes nothing for the time patience. name is for that message.
 func RunDumper(ctx context.Context, s *database.Server, to io.Writer, patience time.Duration, name string, args ...string) error {
+	return watchStalls(ctx, s, to, patience, name, func(ctx context.Context, out io.Writer) error {
+		cmd := s.AsAdmin(ctx, database.DumpProgram, append(Options(), args...)...)
+		cmd.Stdout = out
+		return s.RunClient(ctx, cmd, nil)
+	})
+}
+
+// watchStalls runs dump, and cancels it if it writes nothing for the time patience.
+func watchStalls(ctx context.Context, s *database.Server, to io.Writer, patience time.Duration, name string, dump func(context.Context, io.Writer) error) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	out := &watchedWriter{to: to, patience: patience, timer: time.AfterFunc(patience, func() {
@@ -227,9 +236,7 @@ func RunDumper(ctx context.Context, s *database.Server, to io.Writer, patience t
 			"to find the session: %s", s.ByHand(database.ClientProgram, "-e", "SHOW FULL PROCESSLIST")))
 	})}
 	defer out.timer.Stop()
-	cmd := s.AsAdmin(ctx, database.DumpProgram, append(Options(), args...)...)
-	cmd.Stdout = out
-	err := s.RunClient(ctx, cmd, nil)
+	err := dump(ctx, out)
 	if errors.Is(err, context.Canceled) {
 		err = context.Cause(ctx)
 	}
@@ -267,7 +274,6 @@ func preamble(collation string, left omissions) string {
 
 // writeDump dumps the database name to a file, except for left.
 func writeDump(ctx context.Context, s *database.Server, file, name, collation string, left *omissions, positions *recorder) error {
-	args := IgnoreTables(name, slices.Concat(left.views, left.tables, left.apart))
 	out := openUpdate(file)
 	defer out.close()
 	if _, err := io.WriteString(out, preamble(collation, *left)); err != nil {
@@ -279,12 +285,13 @@ func writeDump(ctx context.Context, s *database.Server, file, name, collation st
 		} else if rows == nil || slices.Contains(left.tables, table) {
 			continue
 		}
-		if err := RunDumper(ctx, s, out, s.Patience, name, "--skip-routines", "--skip-events", "--", name, table); err != nil {
+		if _, err := dumpScope(ctx, s, nil, out, scope{name: name, only: table}); err != nil {
 			return err
 		}
 	}
 	var err error
-	left.position, err = dumpWithPosition(ctx, s, positions, s.Unpaused(out, name), s.Patience, name, append(args, "--", name)...)
+	rest := scope{name: name, ignored: slices.Concat(left.views, left.tables, left.apart)}
+	left.position, err = dumpScope(ctx, s, positions, s.Unpaused(out, name), rest)
 	if err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ func TestDump(t *testing.T) {
 	t.Parallel()
 	withServer(t, map[string]func(fixture){
 		"a batch writes what single dumps do, and only if it has changed": func(f fixture) {
-			sites := []*site.Database{f.site("a", oneTable), f.site("b", everything+"; DROP VIEW a, b"), f.site("c", oneTable)}
+			sites := []*site.Database{f.site("a", oneTable), f.site("b", everything+"; DROP VIEW a, b; ALTER TABLE ´odd\\´ ENGINE=InnoDB"), f.site("c", oneTable)}
 			if rest := dumpBatch(f.Context(), f.Server, sites, f.content(), nil); rest != nil {
 				f.Fatalf("not dumped in a batch: %v", database.Names(rest))
 			}
@@ -93,6 +93,20 @@ func TestDump(t *testing.T) {
 			p, err = f.tryRestore(of, dumps[0], Request{})
 			f.Check(err)
 			f.Expect("SELECT * FROM "+p.Target+".t", "later")
+		},
+
+		"tables without transactions match the others": func(f fixture) {
+			of := f.site("mixed", `CREATE TABLE a (n INT) ENGINE=MyISAM; CREATE TABLE b (n INT); CREATE TABLE c (n INT) ENGINE=Aria;
+				INSERT INTO a VALUES (0); INSERT INTO b VALUES (0); INSERT INTO c VALUES (0); CREATE TABLE running SELECT 1 AS n`)
+			const counting = "WHILE (SELECT COUNT(*) FROM running) DO UPDATE a SET n = n + 1; UPDATE b SET n = n + 1; UPDATE c SET n = n + 1; END WHILE"
+			ended := make(chan error, 1)
+			go func() { ended <- f.session(of).Exec(f.Context(), "EXECUTE IMMEDIATE '"+counting+"'") }()
+			f.until("SELECT n > 0 FROM mixed.c", "1")
+			dump := f.dump(of)
+			f.Admin("DELETE FROM mixed.running")
+			f.Check(<-ended)
+			copied := f.restore(of, dump, Request{}).Target
+			f.Expect("USE "+copied+"; SELECT a.n >= b.n AND b.n >= c.n AND c.n >= a.n - 1 FROM a, b, c", "1")
 		},
 
 		"a table named like the mark of earlier versions is dumped": func(f fixture) {

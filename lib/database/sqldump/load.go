@@ -39,7 +39,8 @@ type Source struct {
 	foreignKeys bool
 	sequences   bool     // a column's default comes from one
 	References  []string // the other databases that foreign keys lead to
-	Loose       []string // the tables that are not InnoDB
+	Loose       []string // the tables that may have changed during the dump
+	Exact       bool     // it has not rounded FLOAT values, as those of earlier versions have
 }
 
 // OpenSource opens a dump of the database name, and checks that it is complete and has the tables only.
@@ -61,11 +62,14 @@ func OpenSource(path, name string, only []string) (_ *Source, err error) {
 	if len(only) > 0 {
 		d.only = only
 	}
-	var tables []string
+	var tables, sequences []string
 	d.notes, err = Scan(f, func(st *Statement) error {
 		if st.creates {
 			if tables = append(tables, st.table); !bytes.Contains(st.Text, []byte("\n) ENGINE=InnoDB")) {
 				d.Loose = append(d.Loose, st.table)
+			}
+			if HasPrefix(st.Text, "CREATE SEQUENCE ") {
+				sequences = append(sequences, st.table)
 			}
 			for _, m := range outsideKey().FindAllSubmatch(st.Text, -1) {
 				d.References = append(d.References, UnquoteName(m[2]))
@@ -74,6 +78,7 @@ func OpenSource(path, name string, only []string) (_ *Source, err error) {
 		if name, ok := bytes.CutPrefix(st.Text, []byte(SetCollation)); ok {
 			d.Collation = string(name)
 		}
+		d.Exact = d.Exact || string(st.Text) == exactMark
 		if d.wants(st) {
 			d.longest = max(d.longest, len(st.Text))
 			d.disabled = d.disabled || st.Role == programPart && disabledEvent().Match(st.Text)
@@ -85,6 +90,9 @@ func OpenSource(path, name string, only []string) (_ *Source, err error) {
 	})
 	if err != nil {
 		return nil, fault.Errorf("the dump of database %s is damaged: %w", name, err)
+	}
+	if d.Exact && d.notes == nil { // Its tables without transactions were locked.
+		d.Loose = sequences
 	}
 	for _, table := range only {
 		if !slices.Contains(tables, table) {
@@ -198,7 +206,9 @@ func LoadTables(ctx context.Context, l *database.Session, d *Source) error {
 		case d.sequences && HasPrefix(st.Text, "LOCK TABLES "): // it would lock the sequence out
 		case generated.some && database.IsMySQL(version) && HasPrefix(st.Text, "INSERT "):
 			return generated.withDefaults(st.Text)
-		case st.Role == tablePart || st.Role == SettingRole:
+		case st.Role == SettingRole:
+			return withDumpMode(st.Text)
+		case st.Role == tablePart:
 			return st.Text
 		}
 		return nil

@@ -107,7 +107,7 @@ func TestRestore(t *testing.T) {
 				{"", "truncated"},
 				{"\x00\xff'", "truncated"},
 				{dump[:strings.Index(dump, "-- Dumping routines")], "truncated"},
-				{strings.Replace(dump, "INSERT INTO `post` VALUES", "INSERT INTO `post` VALUSE", 1), "ERROR 1064"},
+				{strings.Replace(dump, "`) VALUES\n", "`) VALUSE\n", 1), "ERROR 1064"},
 				{strings.Replace(dump, "FOR EACH ROW SET", "FOR EACH ROW STE", 1), "ERROR 1064"},
 			} {
 				_, err := f.tryRestore(of, tt.dump, Request{Replace: true})

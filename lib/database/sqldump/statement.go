@@ -34,6 +34,7 @@ type Statement struct {
 	table     string // the table whose part of the dump it is in, triggers included; "" for none
 	creates   bool   // it is the CREATE statement of that table
 	delimiter string
+	end       int64 // the offset of the next line in the dump
 }
 
 // MaxStatement is the size of the largest statement that a server can be set to accept.
@@ -60,7 +61,8 @@ type scanner struct {
 	delimiter string
 	current   Statement
 	notes     []string
-	completed bool // the last line so far is the trailer
+	offset    int64 // of the next line
+	completed bool  // the last line so far is the trailer
 }
 
 // Scan calls use for each statement of a dump, and returns the dump's notes. It fails if the dump does not end as
@@ -105,6 +107,7 @@ func (s *scanner) next() (err error) {
 		if text, err = appendLine(s.in, text[:0]); err != nil {
 			return err
 		}
+		s.offset += int64(len(text))
 		line := bytes.TrimSpace(text)
 		if len(line) > 0 {
 			s.completed = bytes.HasPrefix(line, []byte(trailer))
@@ -136,6 +139,7 @@ func (s *scanner) next() (err error) {
 		if text, err = appendLine(s.in, text); err != nil {
 			return err
 		}
+		s.offset += int64(len(text) - start)
 	}
 }
 
@@ -161,7 +165,7 @@ func openQuote(text []byte, quote byte) byte {
 // classify makes text the current statement.
 func (s *scanner) classify(text []byte, body bool) {
 	st := &s.current
-	*st = Statement{Text: text, Role: tablePart, table: st.table, delimiter: s.delimiter}
+	*st = Statement{Text: text, Role: tablePart, table: st.table, delimiter: s.delimiter, end: s.offset}
 	switch {
 	case HasPrefix(text, "INSERT "):
 	case HasPrefix(text, "ALTER DATABASE "):
