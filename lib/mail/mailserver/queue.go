@@ -27,6 +27,8 @@ type Waiting struct {
 	Submitted time.Time `json:"submitted,omitzero"`
 	Receipt   string    `json:"receipt,omitempty"` // see Permit
 
+	Redirected bool `json:"redirected,omitempty"` // by the owner's filter, so somebody else has written it
+
 	unanswered bool // The recipient's domain has no mail server that answers; see addDelays.
 }
 
@@ -80,7 +82,7 @@ func (p Places) describe(ctx context.Context, list []Waiting) error {
 		origin := whose(trail)
 		for _, w := range recipients[id] {
 			if origin.Owner != "" {
-				w.Owner, w.Submitted = origin.Owner, origin.Submitted
+				w.Owner, w.Submitted, w.Redirected = origin.Owner, origin.Submitted, origin.redirected
 			}
 			if received != "" {
 				w.Receipt = receipt(received)
@@ -125,7 +127,8 @@ type Count struct {
 
 // Act applies an action to the messages on this server that match a selector, or one of several that are separated
 // by spaces. Released messages are tried at once, and get their full time in the queue again. Releasing
-// the mail of an owner leaves spam on hold.
+// the mail of an owner leaves spam on hold. Discarding it leaves what the owner's filter has redirected, and so does
+// counting, which precedes that.
 func Act(ctx context.Context, root, action, selector string, now time.Time) (count Count, err error) {
 	p := PlacesAt(root)
 	list, err := Queue(ctx, root)
@@ -140,6 +143,10 @@ func Act(ctx context.Context, root, action, selector string, now time.Time) (cou
 	for i := range list {
 		if action == ReleaseQueued && selector == list[i].Owner && list[i].Matches(Spam) {
 			continue // An account's filter may have redirected it.
+		}
+		isDiscarding := action == DiscardQueued || action == CountQueued
+		if isDiscarding && list[i].IsSparedBy(selector) {
+			continue
 		}
 		if list[i].matchesAny(selectors) {
 			ids, count.Owner = append(ids, list[i].ID), list[i].Owner

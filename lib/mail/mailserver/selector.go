@@ -30,6 +30,10 @@ func (w *Waiting) Matches(selector string) bool {
 	return selector == w.Owner || selector == "#"+w.ID || selector == Spam && w.Held && w.Reason == heldSpam
 }
 
+// IsSparedBy reports whether discarding the mail of an owner leaves this message in the queue. What a filter has
+// redirected came from outside, and may have no other copy.
+func (w *Waiting) IsSparedBy(selector string) bool { return w.Redirected && selector == w.Owner }
+
 // NeedsPermit reports whether the filter would hold the message because its sender is a suspended site, or is deleted.
 func (w *Waiting) NeedsPermit(d *mail.Directory) bool {
 	if site := w.Origin().Site(d); site != nil {

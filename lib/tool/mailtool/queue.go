@@ -167,5 +167,24 @@ func (v *discardVerb) Run(c *cli.Context, m *mailboxes) error {
 		}
 	}
 	c.Notef("discarded %s", human.Count(count.Messages, "message", "messages"))
+	noteSpared(c, batches)
 	return missing
+}
+
+// noteSpared names the incoming messages that a discard has left in the queue.
+func noteSpared(c *cli.Context, batches []batch) {
+	var ids, targets []string
+	for _, b := range batches {
+		for _, w := range b.messages {
+			if w.IsSparedBy(b.selector) {
+				ids, targets = append(ids, w.ID), append(targets, w.To)
+			}
+		}
+	}
+	if ids = lists.Unique(ids); len(ids) == 0 {
+		return
+	}
+	c.Warnf("kept %s that a filter has redirected to %s", human.Count(len(ids), "incoming message", "incoming messages"),
+		human.JoinAtMost(lists.Unique(targets), 5))
+	c.Hint("if the customer has set up that redirect, release the mail; otherwise discard each message by its ID: " + human.JoinAtMost(ids, 10))
 }
