@@ -11,6 +11,7 @@ import (
 	"iwx/lib/database/sqldump"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/atomicfile"
@@ -96,8 +97,8 @@ func (r *Recovery) Database(of *site.Database, request sqldump.Request) error {
 	}, found)
 }
 
-// FindDatabase returns the named database of a site's account, or with "" the site's own. It re-creates one that has
-// been deleted.
+// FindDatabase returns the named database of a site's account, or with "" the site's own, or else the one that it uses.
+// It re-creates one that has been deleted.
 func (r *Recovery) FindDatabase(s *site.Site, name string) (*site.Database, error) {
 	of, missing := r.presentDatabase(s, name)
 	if missing != nil {
@@ -105,7 +106,30 @@ func (r *Recovery) FindDatabase(s *site.Site, name string) (*site.Database, erro
 			return of, err
 		}
 	}
+	if missing != nil && name == "" && s.Databases != nil {
+		return r.applicationDatabase(s)
+	}
 	return of, missing
+}
+
+// applicationDatabase returns the database of the account that a site without one of its own uses, as imported sites
+// do. It never chooses one that another site uses too.
+func (r *Recovery) applicationDatabase(s *site.Site) (*site.Database, error) {
+	owners, err := sites.Owners(r.ctx, r.Server, s)
+	if err != nil {
+		return nil, err
+	}
+	own := owners.Databases(s, ownership.Own)
+	if len(own) == 1 {
+		return r.presentDatabase(s, own[0].Name)
+	}
+	used := database.Names(owners.Databases(s, ownership.Own, ownership.Shared))
+	if len(used) == 0 {
+		return nil, fault.Hint(fault.New(fault.Usage, "site %s has no database of its own, and is not known to use one of its user's", s.Domain),
+			"choose one with --database-name; to list them: iwx-database list %s", s.Domain)
+	}
+	return nil, fault.Hint(fault.New(fault.Usage, "site %s uses several databases, or shares one with another site: %s", s.Domain, human.JoinAtMost(used, 10)),
+		"choose one: iwx-backup restore %s --database-name %s", s.Domain, used[0])
 }
 
 func (r *Recovery) presentDatabase(s *site.Site, name string) (*site.Database, error) {
@@ -116,10 +140,9 @@ func (r *Recovery) presentDatabase(s *site.Site, name string) (*site.Database, e
 			of.Site = r.Resolved(of.Site)
 		}
 		return of, err
-	case s.Database == "" && s.Databases != nil:
-		return nil, fault.Hint(fault.New(fault.Usage, "site %s has no database of its own", s.Domain), "choose one of its user's: --database-name %s", s.Databases[0].Name)
 	case s.Database == "":
-		return nil, fault.Hint(fault.New(fault.Failed, "site %s has no database", s.Domain), "create one: iwx-site edit %s --database", s.Domain)
+		return nil, fault.Hint(fault.New(fault.Failed, "site %s has no database", s.Domain),
+			"create one: iwx-site edit %s --database\nfor one that iwx did not create, name no site: iwx-backup restore --database-name NAME", s.Domain)
 	}
 	return r.Resolved(s).OwnDatabase(), nil
 }

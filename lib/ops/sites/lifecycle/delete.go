@@ -32,6 +32,9 @@ type DeleteOptions struct {
 	Yes     bool          // do not ask
 	DryRun  bool          // the plan will not be run, so it needs no lock
 	Timeout time.Duration // how long to wait for the nodes
+
+	// KeepsUsed keeps a site's database if another site uses it. Without it, the caller has planned the databases.
+	KeepsUsed bool
 }
 
 // A Deletion is the plan to take sites out of the cluster.
@@ -45,7 +48,8 @@ type Deletion struct {
 	zoneNotes []string
 	holdings  []state.Holding // of the whole cluster, before the deletion
 	staying   []*site.Site    // one deleted site of each account that has others
-	kept      []string        // a warning for each purged site that leaves something to its account
+	kept      []string        // a warning for each site that leaves something to its account
+	leaving   []string        // the sites that leave their database to their account
 }
 
 // Delete plans the deletion of sites, runs it, and unlocks the sites.
@@ -113,22 +117,41 @@ func (d *Deletion) planUser(ctx context.Context, going []*site.Site, chosen map[
 		return err
 	}
 	remaining := lists.Filter(all, func(s *site.Site) bool { return !chosen[s.Domain] })
-	d.Steps = append(d.Steps, deletionSteps(going, remaining, d.options.Purge)...)
 	if remaining == nil {
+		d.Steps = append(d.Steps, deletionSteps(going, nil, d.options.Purge)...)
 		return nil
 	}
 	d.staying = append(d.staying, going[0])
-	for _, s := range going {
-		owners := OwnersOrNone(ctx, server, s)
-		if slices.Contains(database.Names(owners.Databases(s, ownership.Shared)), s.Database) {
+	var keeping plan.Steps
+	for i, s := range going {
+		owners, err := sites.Owners(ctx, server, s)
+		if err != nil && d.options.Purge && s.Database != "" {
+			return fault.Hint(fault.Errorf("cannot tell whether another site uses database %s: %w", s.Database, err), "to keep a last dump of it, omit --purge")
+		}
+		if err != nil {
+			server.Warnf("cannot tell which files and databases belong to %s: %s", s.Domain, err)
+			owners = &ownership.Map{}
+		}
+		isPresent := slices.ContainsFunc(d.rows, func(row state.SiteRow) bool { return row.Domain == s.Domain && !row.Deleted })
+		switch {
+		case !isNeeded(s, remaining, owners):
+		case d.options.KeepsUsed && isPresent:
+			d.leaving = append(d.leaving, s.Domain)
+			keeping.Add("keep", "database", s.Database, "another site uses it too")
+			d.kept = append(d.kept, fmt.Sprintf("user %s keeps database %s, because another site uses it too", s.User, s.Database))
+			without := *s
+			without.Database = ""
+			going[i] = &without
+		default:
 			server.Warnf("database %s is dropped with %s, but another site uses it too", s.Database, s.Domain)
 		}
 		kept := keptByPurge(server, s, owners)
 		if d.options.Purge && len(kept) > 0 {
-			d.Steps.Add("keep", "data", "of "+s.Domain, strings.Join(kept, ", "))
+			keeping.Add("keep", "data", "of "+s.Domain, strings.Join(kept, ", "))
 			d.kept = append(d.kept, fmt.Sprintf("%s also used these, which user %s keeps: %s", s.Domain, s.User, human.JoinAtMost(kept, 10)))
 		}
 	}
+	d.Steps = slices.Concat(d.Steps, deletionSteps(going, remaining, d.options.Purge), keeping)
 	return nil
 }
 
@@ -191,6 +214,9 @@ func (d *Deletion) Run(ctx context.Context) error {
 		return err
 	}
 
+	if err := d.leaveDatabases(ctx); err != nil {
+		return err
+	}
 	lastSeq, err := editor.Delete(ctx, rows, d.change)
 	if err != nil {
 		return err
