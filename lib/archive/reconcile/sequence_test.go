@@ -349,7 +349,11 @@ func (h *history) move() {
 }
 
 func (h *history) clone() {
-	want := CopyOf(h.live, h.staging, h.staging.User+".example")
+	var replaced map[string]string
+	if len(h.staging.Sites) > 0 {
+		replaced = Counterparts(h.live, h.staging, true)
+	}
+	want := CopyOf(h.live, h.staging, h.staging.User+".example", replaced)
 	for i, d := range want.Databases {
 		if d.Password == "" {
 			want.Databases[i].Password = h.name("copy%d")

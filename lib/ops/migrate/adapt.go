@@ -21,6 +21,7 @@ type adapter struct {
 	domain   string // "" to keep the address
 	docroot  string // with links resolved
 	paths    moves
+	target   *target // nil for a new site
 }
 
 var (
@@ -29,10 +30,10 @@ var (
 )
 
 // adaptFiles adapts all text files of a clone. If one still leads to the original, the clone starts suspended.
-func (r *run) adaptFiles(original *site.Site, l logins) error {
+func (r *run) adaptFiles(original *site.Site, t *target, l logins) error {
 	defer r.server.AnnounceIfSlow("adapt the files of the copy")()
 	s, tree := &r.Sites[0], ownership.Tree{Site: original, Root: r.server.Root, Dir: r.staged(archive.FilesDir)}
-	a := &adapter{logins: l, original: original, paths: r.move(tree, path.Join(r.server.Config.Homes(), r.as))}
+	a := &adapter{logins: l, original: original, target: t, paths: r.move(tree, path.Join(r.server.Config.Homes(), r.as))}
 	a.docroot, _ = tree.Resolve(original.RelativeRoot())
 	var reasons []string
 	if !r.moving {
@@ -59,6 +60,11 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 	moved, err := relocation.Files(r.ctx)
 	if err != nil {
 		return err
+	}
+	if t != nil {
+		if err := t.checkLoginsKnown(l, tree, moved.Unadapted); err != nil {
+			return err
+		}
 	}
 	r.notePasswords(moved)
 	changed := moved.Changed
@@ -117,19 +123,28 @@ func isEditable(text []byte, whole bool) bool { return whole && !serialized().Ma
 
 // adapt returns the text of a file for the clone, and whether it is free of the original's logins.
 func (a *adapter) adapt(name string, text []byte) (_ []byte, clean bool) {
-	text = a.paths.apply(text)
-	switch path.Base(name) {
-	case appurl.WordPressFile:
-		if text = a.replaceInWordPress(text); a.domain != "" {
-			text = appurl.SetInWordPress(text, a.original, a.domain, a.docroot, path.Dir(name))
-		}
-	case appurl.EnvFile:
-		if a.domain != "" {
-			text = appurl.SetInEnv(text, a.original, a.domain)
-		}
-	default:
-		return a.replace(text)
+	if a.target != nil {
+		text = a.target.keepLogins(name, text)
 	}
-	text, clean = a.replace(text)
+	text, clean = a.replaceIn(name, a.paths.apply(text))
+	switch base := path.Base(name); {
+	case base != appurl.WordPressFile && base != appurl.EnvFile:
+		return text, clean
+	case a.domain != "":
+		text = a.setAddress(name, text)
+	}
 	return text, clean && (strings.Contains(name, "/vendor/") || !a.namesOther(text))
+}
+
+// setAddress sets the clone's address in a wp-config.php or .env. An existing site keeps the one that it has there.
+func (a *adapter) setAddress(name string, text []byte) []byte {
+	if path.Base(name) == appurl.WordPressFile {
+		text = appurl.SetInWordPress(text, a.original, a.domain, a.docroot, path.Dir(name))
+	} else {
+		text = appurl.SetInEnv(text, a.original, a.domain)
+	}
+	if a.target == nil {
+		return text
+	}
+	return appurl.Keep(text, a.target.read(name), a.original, a.target.keepsAddressRows)
 }

@@ -22,10 +22,10 @@ func (r *run) watchAnswers() *answers.Watch {
 		return nil
 	case !r.DryRun:
 		return answers.WatchFiles(r.ctx, r.server, r.planned.Before...)
-	case r.op != reconcile.Clone || r.Publish || r.keepsOrigin || len(r.planned.Before) == 0:
+	case r.op != reconcile.Clone || r.Publish || r.keepsOrigin || r.replacedSite == nil:
 		return nil
 	}
-	copied := r.planned.Before[0]
+	copied := r.replacedSite
 	if why := answers.Predict(r.ctx, r.server, copied, r.original); why != "" {
 		r.result.Items.Add("suspend", "site", copied.Domain, why+"; to keep the copy online anyway, add --publish")
 	}
@@ -47,10 +47,10 @@ func (r *run) foreseeOpening(copied *site.Site) *answers.Finding {
 // checkStaysProtected fails if a clone would open something in a site that is no copy. That site is probably live, so it is
 // better left as it is than suspended afterwards.
 func (r *run) checkStaysProtected() error {
-	if !r.keepsOrigin || r.Publish || len(r.planned.Before) == 0 {
+	if !r.keepsOrigin || r.Publish {
 		return nil
 	}
-	live := r.planned.Before[0]
+	live := r.replacedSite
 	why := answers.Predict(r.ctx, r.server, live, r.original)
 	if why == "" {
 		return nil

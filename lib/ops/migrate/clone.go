@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/appurl"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
@@ -26,7 +28,7 @@ import (
 
 // Clone copies a site with its files and databases to a new domain and a new user. The copy gets databases with
 // names and passwords of their own. It gets no aliases, certificate, DNS records, mail or cron jobs. With Again,
-// it replaces the files and databases of an earlier copy.
+// it replaces the files and rows of an existing site; see target.
 func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 	domain, err := site.ParseDomain(name)
 	if err != nil {
@@ -111,7 +113,7 @@ func (r *run) findCopy(original *site.Site, domain string, ids sites.IDs) error 
 	switch {
 	case row == nil || row.Domain != domain || row.Deleted || row.UID == original.UID:
 	case isCopy(&row.Site) && r.Again:
-		r.as, r.known = row.User, true
+		r.as, r.known, r.replacedSite = row.User, true, &row.Site
 		r.keepsOrigin, err = r.isNoCopy(&row.Site, original)
 		return err
 	case isCopy(&row.Site):
@@ -149,30 +151,70 @@ func (r *run) makeCopy(e *Export, domain, id string) error {
 		return err
 	}
 	have := catalog.Of(r.as)
-	if len(have.Sites) > 1 {
+	if len(have.Sites) > 0 && r.replacedSite == nil {
 		return fault.Hint(fault.New(fault.Failed, "user %s has other sites, whose files a refresh could replace", r.as), "iwx-account show %s", r.as)
 	}
-	r.Account = reconcile.CopyOf(r.Account, have, domain)
+	l, err := e.logins()
+	if err != nil {
+		return err
+	}
+	var t *target
+	var replaced map[string]string
+	if r.replacedSite != nil {
+		if t, err = r.openTarget(e, l); err != nil {
+			return err
+		}
+		defer t.close()
+		replaced = t.databases
+	}
+	if r.keepsOrigin { // A copy has its address in its files.
+		if t.keepsAddressRows, err = r.keepAddressRows(e, t); err != nil {
+			return err
+		}
+	}
+	r.Account = reconcile.CopyOf(r.Account, have, domain, replaced)
 	r.ID = id
+	if err := r.copyLogins(e, t, l); err != nil {
+		return err
+	}
+	if err := r.adaptFiles(original, t, l); err != nil {
+		return err
+	}
+	return r.suspendBeforehand()
+}
 
+// copyLogins adds the logins of the copy's databases to l, and renames the staged login files. t may be nil.
+func (r *run) copyLogins(e *Export, t *target, l logins) error {
 	files, err := os.OpenRoot(r.staged(archive.FilesDir))
 	if err != nil {
 		return err
 	}
 	defer files.Close()
-	l, err := e.logins()
-	if err != nil {
-		return err
-	}
+	original := e.sites[0]
+
 	// If the site shares the database of its user's first site, database.php has to keep leading to that one.
 	borrows := slices.ContainsFunc(e.dumped, func(of *site.Database) bool { return !of.BelongsTo(original) && of.IsMain() })
 	for i, of := range e.dumped { // in the order of r.Databases
-		name := r.Databases[i].Name
+		name, existing := r.Databases[i].Name, t.database(of.Name)
+		r.dumps[name] = of.Name
+		if hasChosenPassword(existing) { // It has no login files, and only target.keepLogins can write its login.
+			l.copies[of.Name] = site.Database{Name: name}
+			if err := removeLoginFiles(files, of); err != nil {
+				return err
+			}
+			continue
+		}
+		if existing != nil {
+			r.Databases[i].Password = t.toSource.passwords[name]
+		}
 		r.Databases[i].Password = cmp.Or(r.Databases[i].Password, site.NewDatabase(name).Password)
-		l.copies[of.Name], r.dumps[name] = r.Databases[i], of.Name
+		l.copies[of.Name] = r.Databases[i]
 
 		// Programs that read the original's login file get the copy's.
 		copied := site.Database{Name: name, Site: &site.Site{}, Own: of.BelongsTo(original) && !borrows}
+		if existing != nil && r.keepsOrigin {
+			copied = *existing
+		}
 		old, now := path.Base(database.LoginFile(of)), path.Base(database.LoginFile(&copied))
 		if link := path.Join(site.HomeName, old); old != now && files.Rename(link, path.Join(site.HomeName, now)) == nil {
 			if err := files.Symlink(now, link); err != nil {
@@ -180,21 +222,35 @@ func (r *run) makeCopy(e *Export, domain, id string) error {
 			}
 		}
 	}
-	if err := r.adaptFiles(original, l); err != nil {
-		return err
+	return nil
+}
+
+// removeLoginFiles removes the files in which iwx has written the login of a database.
+func removeLoginFiles(files *os.Root, of *site.Database) error {
+	for _, name := range database.LoginFiles(of) {
+		if bytes.Contains(ownership.ReadText(files, name, appurl.MaxFile), []byte(database.LoginMark)) {
+			if err := files.Remove(name); err != nil {
+				return err
+			}
+		}
 	}
-	if r.DryRun || have.Sites == nil || have.Sites[0].Suspended {
+	return nil
+}
+
+// suspendBeforehand suspends the site that is about to be replaced, if its new files must not be served.
+func (r *run) suspendBeforehand() error {
+	if r.DryRun || r.replacedSite == nil || r.replacedSite.Suspended {
 		return nil
 	}
 	if !r.Sites[0].Suspended {
-		r.foreseen = r.foreseeOpening(catalog.Sites[r.as][0])
+		r.foreseen = r.foreseeOpening(r.replacedSite)
 		r.Sites[0].Suspended = r.foreseen != nil
 	}
 	if !r.Sites[0].Suspended {
 		return nil
 	}
 	// No server may run the new files, so the suspension has to reach them all first.
-	return cascade.Edit(r.ctx, r.server, domain, "suspended site", await.Flags{Asked: true, Timeout: sites.LockWait}, func(_ *plan.Plan, s *site.Site) error {
+	return cascade.Edit(r.ctx, r.server, r.replacedSite.Domain, "suspended site", await.Flags{Asked: true, Timeout: sites.LockWait}, func(_ *plan.Plan, s *site.Site) error {
 		s.SetSuspended(true)
 		return nil
 	})

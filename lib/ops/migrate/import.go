@@ -91,7 +91,8 @@ type run struct {
 	undo    []func(context.Context) error // what Commit does not undo by itself
 	prepare func(*run) error              // changes the description and the files before they are planned; may be nil
 
-	keepsOrigin bool // the site whose files a clone replaces is no copy, and does not become one
+	replacedSite *site.Site // the existing site whose files a clone replaces; may be nil
+	keepsOrigin  bool       // that site is no copy, and does not become one
 
 	foreseen *answers.Finding // why a copy was suspended before its files were replaced; may be nil
 
@@ -312,7 +313,7 @@ func (r *run) afterExchange() error {
 	if !r.result.Refreshed {
 		return nil
 	}
-	appurl.WarnOfObjectCaches(r.ctx, r.server, r.planned.Sites[0])
+	appurl.WarnOfObjectCaches(r.ctx, r.server, r.result.Sites[0])
 	return cascade.AfterExchange(r.ctx, r.server, func(s *site.Site) bool { return s.User == r.result.User })
 }
 

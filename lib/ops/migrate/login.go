@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"maps"
 	"net/url"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
 
+	"iwx/lib/ops/sites/appurl"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
 	"iwx/lib/sys/input"
@@ -18,7 +20,7 @@ import (
 type logins struct {
 	passwords map[string]string        // that iwx has generated, for each database of the original's user
 	hashes    map[string]string        // of the passwords that the customer has chosen, by database user
-	copies    map[string]site.Database // by the name of the original; those of other sites have none
+	copies    map[string]site.Database // by the name of the original; those of other sites have none. A password may be unknown.
 }
 
 // span is a part of a text.
@@ -103,9 +105,9 @@ func (l *logins) replace(text []byte) (_ []byte, clean bool) {
 		if len(named) == 1 && l.hashes[user] != "" {
 			name = named[0]
 		}
-		copied, exists := l.copies[name]
+		copied := l.copies[name]
 		isWord := plainWord().Match(text[passwords[0].from:passwords[0].to]) // its other occurrences may mean something else
-		if !exists || !slices.Contains(named, name) || len(passwords) > 1 && isWord {
+		if copied.Password == "" || !slices.Contains(named, name) || len(passwords) > 1 && isWord {
 			return text, false
 		}
 		names := slices.Compact([]string{user, name})
@@ -141,9 +143,17 @@ func (l *logins) replace(text []byte) (_ []byte, clean bool) {
 	return result, true
 }
 
+// replaceIn is replace for a file with a name, which may say more about its format.
+func (l *logins) replaceIn(name string, text []byte) (_ []byte, clean bool) {
+	if path.Base(name) == appurl.WordPressFile {
+		text = l.replaceInWordPress(text)
+	}
+	return l.replace(text)
+}
+
 // replaceInWordPress sets the login in a wp-config.php that names a copied database, whatever its user and password.
 func (l *logins) replaceInWordPress(text []byte) []byte {
-	if named := l.named(text); len(named) == 1 && l.copies[named[0]].Name != "" {
+	if named := l.named(text); len(named) == 1 && l.copies[named[0]].Password != "" {
 		d, result := l.copies[named[0]], text
 		for name, value := range map[string]string{"DB_NAME": d.Name, "DB_USER": d.Name, "DB_PASSWORD": d.Password} {
 			define := regexp.MustCompile(`(define\(\s*['"]` + name + `['"]\s*,\s*)(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")(\s*\))`)

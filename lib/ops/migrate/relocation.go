@@ -109,7 +109,7 @@ func (r *Relocation) moveText(public *ownership.Public, name string, old []byte,
 	}
 	if !bytes.Equal(text, old) {
 		for _, d := range r.copies {
-			if public.Reveals(name, text, []byte(d.Password)) {
+			if d.Password != "" && public.Reveals(name, text, []byte(d.Password)) {
 				text = bytes.ReplaceAll(text, []byte(d.Password), nil)
 				result.Public = lists.AppendNew(result.Public, name)
 			}

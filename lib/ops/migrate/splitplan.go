@@ -147,7 +147,7 @@ func (m *Split) refuseName(err error) error {
 // databaseNames returns the names of the databases' copies, by those of the originals.
 func (m *Split) databaseNames() map[string]string {
 	names := map[string]string{}
-	for i, d := range reconcile.CopyOf(m.export.Account, archive.Describe(m.User, nil), m.site.Domain).Databases {
+	for i, d := range reconcile.CopyOf(m.export.Account, archive.Describe(m.User, nil), m.site.Domain, nil).Databases {
 		names[m.export.Databases[i].Name] = d.Name
 	}
 	return names
