@@ -149,8 +149,9 @@ func Parts() []Part {
 			Name: "its place in this cluster", Covered: Delete,
 			Tables: []string{"domain_owner", "former_part"},
 			Fields: []string{
-				"site.Account User UID Dir Home Root InForce",
+				"site.Account User UID Dir Home Root InForce CrontabHeld",
 				"site.Site CreatedAt CreatedBy Restarts Purges Exchanges Additional SuspendedWithAccount SuspendedForSplit",
+				"site.Site OwnCrontabHeld HeldWorkers",
 				"archive.Site Created",
 				"site.Database Site Own",
 				"dns.Zone IsSite Week Hosts Cuts Texts Mail",

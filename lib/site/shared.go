@@ -23,6 +23,8 @@ type Account struct {
 	Password string   `json:"sftp_password,omitempty"` // for SFTP, as in shadow(5); "" for none
 
 	UserSettings
+	CrontabHeld bool `json:"crontab_held,omitempty"` // see Site.HoldJobs
+
 	InForce Limits `json:"limits_in_force,omitzero"` // Limits, with the defaults at the time of the last change
 
 	Databases     []Database     `json:"databases,omitempty"` // besides those that belong to one site

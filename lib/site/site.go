@@ -47,6 +47,9 @@ type Site struct {
 	Settings
 	SuspendedWithAccount bool `json:"suspended_with_account,omitempty"` // it is Suspended for no other reason
 	SuspendedForSplit    bool `json:"suspended_for_split,omitempty"`    // its own suspension ends when it has moved to a new account
+
+	OwnCrontabHeld bool     `json:"own_crontab_held,omitempty"` // see HoldJobs
+	HeldWorkers    []string `json:"held_workers,omitempty"`     // the programs that HoldJobs has stopped
 }
 
 // What .htaccess files of a site may set, where the web server reads them.

@@ -68,6 +68,9 @@ func (r *run) list() {
 			add("refresh", "mailbox", a.Name, when(a.Quota > 0, "quota "+human.Size(a.Quota)), when(a.Suspended, "suspended"), targets)
 		}
 	}
+	if slices.ContainsFunc(r.result.Sites, (*site.Site).HasHeldJobs) && !r.DryRun {
+		r.result.Notes = append(r.result.Notes, "its cron jobs and workers wait; once the old server no longer runs them: iwx-account start-jobs "+user.User)
+	}
 	r.listDifferences(created)
 }
 

@@ -53,6 +53,7 @@ func (r *inspection) managerChecks() []check {
 		r.reportShutdown,
 		infallible(r.reportBaseline),
 		r.ask(sitehost.CronConditions),
+		r.ask(sitehost.HeldJobConditions),
 		r.reportNetwork,
 		infallible(r.reportClientAddresses),
 		r.reportFailover,

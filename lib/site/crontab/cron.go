@@ -37,7 +37,7 @@ func (c Cron) Runs() bool {
 }
 
 // Put writes a file to /etc/cron.d for each crontab of the sites, and removes the other files of iwx
-// there. Sites that are suspended or Deleted get none. Repeating it is safe.
+// there. Sites that are suspended or Deleted get none, nor do held crontabs. Repeating it is safe.
 func (c Cron) Put(specs []site.Spec) error {
 	texts, hasPHP := map[string]string{}, map[string]bool{}
 	var errs []error
@@ -45,7 +45,7 @@ func (c Cron) Put(specs []site.Spec) error {
 		for _, s := range Of(&specs[i].Site) {
 			name := prefix + s.ID()
 			// A shared crontab gets the PHP of the user's first site.
-			if s.Suspended || specs[i].Deleted || texts[name] != "" && (s.PHP == "" || s.Additional && hasPHP[name]) {
+			if s.Suspended || s.IsHeld() || specs[i].Deleted || texts[name] != "" && (s.PHP == "" || s.Additional && hasPHP[name]) {
 				continue
 			}
 			text, err := c.render(s)

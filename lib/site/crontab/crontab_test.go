@@ -146,6 +146,9 @@ func TestPut(t *testing.T) {
 	}
 	one, two, suspended := spec("one", "MAILTO=a@one.example\nSHELL=/bin/bash\n@daily  true"), spec("two", "0 3 * * * false\n"), spec("three", "@daily x")
 	suspended.Suspended = true
+	held := spec("four", "@daily x")
+	held.OwnCrontab = "@daily y"
+	held.HoldJobs(true)
 	put := func(want string, specs ...site.Spec) {
 		t.Helper()
 		before, err := os.Stat(dir)
@@ -173,7 +176,7 @@ func TestPut(t *testing.T) {
 			t.Error("cron does not notice the change")
 		}
 	}
-	put("iwx-one iwx-two php", one, two, suspended, spec("four", ""))
+	put("iwx-one iwx-two php", one, two, suspended, held, spec("four", ""))
 	text, err := os.ReadFile(filepath.Join(dir, "iwx-one"))
 	if err != nil {
 		t.Fatal(err)

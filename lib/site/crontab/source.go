@@ -32,6 +32,14 @@ func (s Source) Text() *string {
 	return &s.Crontab
 }
 
+// IsHeld reports whether the jobs wait for the administrator after an import.
+func (s Source) IsHeld() bool {
+	if s.Own {
+		return s.OwnCrontabHeld
+	}
+	return s.CrontabHeld
+}
+
 // ID identifies the crontab in file names. It survives a rename of the site, and with it the locks of running jobs.
 func (s Source) ID() string {
 	if s.Own { // No user name begins with a digit.

@@ -43,6 +43,8 @@ type grammar struct {
 	Assign  assignVerb  `cmd:"" help:"Give an account the mail and the zone of a domain."`
 	Grant   grantVerb   `cmd:"" help:"Let an account's sites send signed mail as a domain that it does not own."`
 	Revoke  revokeVerb  `cmd:"" help:"Revoke an account's grant to send as a domain."`
+
+	StartJobs startJobsVerb `cmd:"" help:"Start the cron jobs and workers of an imported account."`
 }
 
 // ProvideServer opens this server for verbs that take it, see cli.Tool.

@@ -72,6 +72,9 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 				continue
 			}
 			listed[s.ID()] = true
+			if s.IsHeld() {
+				c.Warnf("the jobs of %s wait since the import; to start them: iwx-account start-jobs %s", s.Domain, s.User)
+			}
 			t, err := s.Parse()
 			if err != nil {
 				return err
@@ -82,7 +85,7 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 					one.last = job.ReadResult(f)
 					f.Close()
 				}
-				if active[s.UID] && !(s.Own && s.Suspended) {
+				if active[s.UID] && !(s.Own && s.Suspended) && !s.IsHeld() {
 					one.next, one.server = j.Next(c.Now().Local()), jobServer
 				}
 				jobs = append(jobs, one)
@@ -193,6 +196,9 @@ func (v *crontabFlags) replace(c *cli.Context, server *local.Server, text, done 
 	}
 	removed, others := jobLines(source), jobLines(other)
 	*source.Text() = text
+	if source.IsHeld() && text != "" {
+		c.Notef("note: the jobs wait since the import; to start them: iwx-account start-jobs %s", row.User)
+	}
 	for _, line := range jobLines(source) {
 		if i := slices.Index(removed, line); i >= 0 {
 			removed = slices.Delete(removed, i, i+1)

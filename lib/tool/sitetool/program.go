@@ -12,6 +12,7 @@ import (
 	"iwx/lib/ops/sites/sitecheck"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 type programVerbs struct {
@@ -72,6 +73,7 @@ func (a *programArgs) setStopped(s *site.Site, stopped bool) error {
 		return err
 	}
 	s.Programs[i].Stopped = stopped
+	s.HeldWorkers = lists.Filter(s.HeldWorkers, func(name string) bool { return name != a.Name }) // The administrator has decided.
 	return nil
 }
 

@@ -145,8 +145,11 @@ func (p *Plan) describedSite(a *Account, described archive.Site) error {
 		s.Additional = a.HasFile != nil && a.HasFile(site.HomeName+"/database-"+described.Database+".php")
 		s.User, row = a.After.User, nil
 	}
-	had = cmp.Or(had, &archive.Site{})
 	a.After.Configure(&s)
+	if had == nil && a.Op == reconcile.Import {
+		s.HoldJobs(len(others) == 0)
+	}
+	had = cmp.Or(had, &archive.Site{})
 	if s.Origin = cmp.Or(a.Origin, s.Origin); had.Database != "" && s.Database == "" {
 		s.DatabaseSalt = rand.Text() // A later database gets another password.
 	}

@@ -14,6 +14,8 @@ import (
 	"iwx/lib/site/job"
 	"iwx/lib/site/unit"
 	"iwx/lib/state"
+	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // CronConditions warns if sites have cron jobs that no server runs. While the manager's cron(8) is running, a lease that
@@ -34,6 +36,28 @@ func CronConditions(ctx context.Context, server *local.Server) ([]condition.Cond
 		Detail: "no server runs the sites' cron jobs",
 		Hint:   "install and start cron on all servers: iwx-cluster-setup enable web",
 	}}, nil
+}
+
+// HeldJobConditions names the imported accounts whose cron jobs or workers have not been started yet.
+func HeldJobConditions(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
+	if !server.IsManager() {
+		return nil, nil
+	}
+	rows, err := server.Store.Sites(ctx)
+	var users []string
+	for _, s := range state.PresentSites(rows) {
+		if s.HasHeldJobs() {
+			users = lists.AppendNew(users, s.User)
+		}
+	}
+	if users == nil {
+		return nil, err
+	}
+	return []condition.Condition{{
+		Kind: condition.KindCron, State: "waiting", Advice: true,
+		Detail: "the cron jobs and workers of " + human.JoinAtMost(users, 5) +
+			" have not run since the import; once the old server no longer runs them: iwx-account start-jobs " + users[0],
+	}}, err
 }
 
 // UnitConditions returns what has recently gone wrong with the programs that the manager runs for sites. The nodes send

@@ -1,0 +1,37 @@
+package site
+
+import "slices"
+
+// The cron jobs and workers of an imported site wait for the administrator, because the old server still runs them.
+
+// HoldJobs keeps the site's own crontab and its workers from running. With shared, that includes its user's crontab.
+func (s *Site) HoldJobs(shared bool) {
+	if shared {
+		s.CrontabHeld = s.Crontab != ""
+	}
+	s.OwnCrontabHeld = s.OwnCrontab != ""
+	s.Programs = slices.Clone(s.Programs)
+	for i, p := range s.Programs {
+		if p.IsActiveWorker() {
+			s.Programs[i].Stopped = true
+			s.HeldWorkers = append(s.HeldWorkers, p.Name)
+		}
+	}
+}
+
+// HasHeldJobs reports whether the site has anything that StartJobs would start.
+func (s *Site) HasHeldJobs() bool {
+	isHeld := func(p Program) bool { return p.Stopped && slices.Contains(s.HeldWorkers, p.Name) }
+	return s.CrontabHeld && s.Crontab != "" || s.OwnCrontabHeld && s.OwnCrontab != "" || slices.ContainsFunc(s.Programs, isHeld)
+}
+
+// StartJobs undoes HoldJobs.
+func (s *Site) StartJobs() {
+	s.Programs = slices.Clone(s.Programs)
+	for i, p := range s.Programs {
+		if slices.Contains(s.HeldWorkers, p.Name) {
+			s.Programs[i].Stopped = false
+		}
+	}
+	s.CrontabHeld, s.OwnCrontabHeld, s.HeldWorkers = false, false, nil
+}
