@@ -87,6 +87,7 @@ type run struct {
 	digest  string            // of the archive
 	next    string            // the archive that follows; may be ""
 	dumps   map[string]string // the name in the archive of a database that has another here
+	paths   moves             // nil if the directory stays the same
 	change  *sites.Change
 	undo    []func(context.Context) error // what Commit does not undo by itself
 	prepare func(*run) error              // changes the description and the files before they are planned; may be nil
@@ -364,10 +365,16 @@ func (r *run) loadDatabase(ctx context.Context, server *database.Server, of *sit
 	defer file.Close()
 	defer r.server.AnnounceIfSlow("load database " + of.Name)()
 	kept, err := sqldump.Load(ctx, server, of, sqldump.Foreign{File: file, Of: name, Replace: true, Collation: collation, Warnf: r.Skip}, r.server.Now())
-	if err != nil || slices.Contains(database.Names(r.change.NewDatabases), of.Name) {
+	if err != nil {
 		return err
 	}
+	if slices.Contains(database.Names(r.change.NewDatabases), of.Name) {
+		return r.moveUploadPath(ctx, server, of.Name)
+	}
 	r.undo = append(r.undo, func(ctx context.Context) error { return sqldump.Revert(ctx, server, of, kept) })
+	if err := r.moveUploadPath(ctx, server, of.Name); err != nil {
+		return err
+	}
 	if kept.File != "" {
 		r.result.Notes = append(r.result.Notes, fmt.Sprintf("the previous state of database %s is in %s", of.Name, kept.File))
 	}

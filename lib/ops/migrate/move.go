@@ -30,6 +30,7 @@ func movesOf(from ownership.Tree, to string) moves {
 // move changes the paths in the account's settings from those of a tree to the directory to. It returns the moves.
 func (r *run) move(from ownership.Tree, to string) moves {
 	m := movesOf(from, to)
+	r.paths = m
 	apply := func(text string) string { return string(m.apply([]byte(text))) }
 	r.Crontab = apply(r.Crontab)
 	for i := range r.Sites {
@@ -70,7 +71,7 @@ func (r *run) relocate(user string, before []*site.Site) error {
 	tree := ownership.Tree{Site: &site.Site{Account: from}, Root: r.server.Root, Dir: r.staged(archive.FilesDir)}
 	relocation := &Relocation{adapter: adapter{paths: r.move(tree, to)}, tree: tree}
 	if len(r.Databases) > 0 {
-		r.Skip("paths that begin with %s are changed in text files and the crontab, but not inside the databases", cmp.Or(from.OldHome, from.Dir))
+		r.Skip("paths that begin with %s are changed in text files and the crontab, but in the databases only in WordPress's upload_path", cmp.Or(from.OldHome, from.Dir))
 	}
 	if r.DryRun { // It has not unpacked the content of the files.
 		return nil

@@ -165,6 +165,11 @@ func (v *view) search(ctx context.Context, settled *Map) error {
 			v.follow(settled, static.Directory)
 		}
 	}
+	for _, m := range absolute().FindAllStringSubmatch(strings.Join(v.Site.PHPSettings, "\n"), -1) {
+		if target, _ := v.Resolve(m[1]); settled.Of(v.Site, target) == Unassigned {
+			v.follow(settled, target)
+		}
+	}
 	v.readMentions("a PHP setting", []byte(strings.Join(v.Site.PHPSettings, "\n")))
 	for i := 0; i < len(v.pending) && err == nil; i++ {
 		v.read(settled, v.pending[i], ReadText(root, v.pending[i], searchSize))
@@ -178,12 +183,35 @@ func (v *view) search(ctx context.Context, settled *Map) error {
 			case e.Type() == fs.ModeSymlink:
 				v.follow(settled, name)
 			case e.Type().IsRegular() && !IsRecord(name):
-				v.read(settled, name, ReadText(in, e.Name(), searchSize))
+				text := ReadText(in, e.Name(), searchSize)
+				if e.Name() == ".htaccess" {
+					v.claimPasswordFiles(settled, root, text)
+				}
+				v.read(settled, name, text)
 			}
 			return ctx.Err()
 		})
 	}
 	return err
+}
+
+var (
+	passwordDirective = input.Pattern(`(?im)^[ \t]*Auth(?:User|Group)File[ \t]+"?(/[^"\s]+)`)
+	passwordFile      = input.Pattern(`\A(?:\s*(?:#|[^:\s]+:).*)*\s*\z`)
+)
+
+// claimPasswordFiles claims the files with the users and groups of a .htaccess, without which its directory gives only
+// errors. They are often hidden in the home, so their content has to show that they are nothing else.
+func (v *view) claimPasswordFiles(settled *Map, root *os.Root, htaccess []byte) {
+	for _, m := range passwordDirective().FindAllSubmatch(htaccess, -1) {
+		target, _ := v.Resolve(string(m[1]))
+		if !IsContent(target) || settled.Of(v.Site, target) != Unassigned {
+			continue
+		}
+		if text := ReadText(root, target, searchSize); text != nil && passwordFile().Match(text) {
+			v.paths.add(target, v.Site.Domain, configured)
+		}
+	}
 }
 
 // read makes the claims that follow from the text of one file.

@@ -75,6 +75,14 @@ func TestSelectForNewOwner(t *testing.T) {
 			want: "home/bot/artisan",
 		},
 		{
+			name: "what its PHP settings name goes along", root: "sites/a", otherRoot: "public_html",
+			files: files{"home/browscap.ini": "", "home/notes": ""},
+			edit: func(first, _ *site.Site) {
+				first.PHPSettings = []string{"browscap=/home/ann/browscap.ini", "open_basedir=/home/ann"}
+			},
+			want: "home/browscap.ini",
+		},
+		{
 			name: "what is shared stays", root: "home/app/front/web", otherRoot: "home/app/back/web",
 			files: files{"home/app/composer.json": "", "home/app/.env": "DB_NAME=ann_a", "home/app/front/web/x": ""},
 			want:  "home/app/front/web/x",
