@@ -73,6 +73,10 @@ func (r *Recovery) restoreCopy(s *site.Site, found snapshot.Copy, dir, what, to 
 	if r.DryRun {
 		return r.printPlan(found, at)
 	}
+	inPlace := to == "" && place == what
+	for inPlace && path.Dir(place) != "." && !r.exists(s.Dir, path.Dir(place)) { // Missing parents return with only this in them.
+		place, moved = path.Dir(place), path.Dir(moved)
+	}
 	return r.restoreFor(s, func(stage staged) error {
 		if err := check(stage); err != nil {
 			return err
@@ -86,7 +90,7 @@ func (r *Recovery) restoreCopy(s *site.Site, found snapshot.Copy, dir, what, to 
 			return err
 		}
 		r.Notef("restored %s: %s", at, describe(found))
-		if place != what && to == "" {
+		if !inPlace && to == "" {
 			r.Hint("the live files are unchanged; to replace them instead, add --replace")
 		} else if to == "" {
 			r.exchanged[s.UID] = true

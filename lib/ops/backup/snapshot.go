@@ -19,6 +19,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/setup"
+	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/status"
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
@@ -340,9 +341,28 @@ func (r *snapshotRun) save() (*snapshot.Saved, error) {
 	var needed []string
 	for _, s := range r.sites {
 		needed = append(needed, realPath(r.Server, s.Home), realPath(r.Server, s.DocumentRoot()))
+		needed = append(needed, r.programPaths(s)...)
 	}
 	return r.repository.Save(r.ctx, snapshot.Content{Paths: snapshot.Source(r.Server), Homes: lists.Unique(homes),
 		Partial: r.partial, Lacks: r.lacks, Needed: needed, Name: r.name, ExcludedDatabases: r.excluded})
+}
+
+// programPaths returns the directories and the files from which the programs of a site run.
+func (r *snapshotRun) programPaths(s *site.Site) (paths []string) {
+	tree := ownership.Live(r.Root, s)
+	expand := strings.NewReplacer("$HOME", s.Home, "${HOME}", s.Home)
+	for _, p := range s.Programs {
+		dir := cmp.Or(p.Directory, s.RelativeRoot())
+		for _, word := range append([]string{"."}, p.Command...) {
+			if word = expand.Replace(word); !path.IsAbs(word) {
+				word = dir + "/" + word
+			}
+			if name, _ := tree.Resolve(word); name != "" && tree.Has(name) {
+				paths = append(paths, realPath(r.Server, path.Join(s.Dir, name)))
+			}
+		}
+	}
+	return paths
 }
 
 func (r *snapshotRun) prune() error {
