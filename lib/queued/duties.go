@@ -19,6 +19,7 @@ import (
 	"iwx/lib/ops/node/maintenance"
 	"iwx/lib/ops/services"
 	"iwx/lib/ops/sites/disk"
+	"iwx/lib/ops/sites/sitehost"
 	"iwx/lib/ops/sites/upkeep"
 	"iwx/lib/ops/status"
 	"iwx/lib/ops/takeover/handover"
@@ -89,6 +90,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 	page := &upkeep.SelfTestPage{Server: s, Tester: m.selfTest, Cluster: known, Members: m.rules.Members, Switching: switching}
 	readiness := &balancer.Readiness{Server: s, Log: log, Keeper: m.keeper, Mounts: m.mounts.Health}
 	stopped := &balancer.Stopped{Server: s, Cluster: known, Switching: switching}
+	findWAL := func(ctx context.Context) error { return sitehost.FindWAL(ctx, s) }
 	askParents := func(ctx context.Context) error { return dnsops.AskParents(ctx, s) }
 	endLockGrace := func(context.Context) error {
 		if !m.exportsShares() {
@@ -118,6 +120,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 		duty("certificates", m.renewer.Run),
 		m.periodic("DS records", always, daemon.About(time.Hour), askParents, "cannot look up DS records"),
 		duty("site cleanup", m.renewer.Tidy),
+		m.periodic("SQLite", m.hasSites, daemon.About(time.Hour), findWAL, "cannot search the sites for SQLite databases"),
 		m.periodic("traffic", always, daemon.About(trafficEvery), m.traffic.Count, "cannot count site requests"),
 		duty("disk usage", (&disk.Meter{Server: s, Log: log, Promoting: handover.Promoting}).Run),
 		m.when("changes", m.hasStandby, m.shares.Watch),

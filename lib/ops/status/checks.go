@@ -54,6 +54,7 @@ func (r *inspection) managerChecks() []check {
 		infallible(r.reportBaseline),
 		r.ask(sitehost.CronConditions),
 		r.ask(sitehost.HeldJobConditions),
+		r.ask(sitehost.WALConditions),
 		r.reportNetwork,
 		infallible(r.reportClientAddresses),
 		r.reportFailover,

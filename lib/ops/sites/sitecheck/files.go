@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"iwx/lib/condition"
-	"iwx/lib/converge/storage"
+	"iwx/lib/ops/sites/sitehost"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/site/locks"
@@ -39,10 +39,7 @@ func realDocroot(root string, s *site.Site) (string, error) {
 
 // checkSharedFiles is unsafeOnNFS for a site that is on shared storage, and that does more than redirect or proxy.
 func checkSharedFiles(root string, settings conf.Storage, s *site.Site) []condition.Condition {
-	if !s.ServesFiles() && len(s.Programs) == 0 {
-		return nil
-	}
-	if settings.Server == "" && !storage.Exported(s.Dir) {
+	if !sitehost.RunsOnShare(settings, s) {
 		return nil
 	}
 	return unsafeOnNFS(root, s, settings.Delegations)
@@ -54,8 +51,7 @@ func unsafeOnNFS(root string, s *site.Site, delegations bool) (list []condition.
 		list = append(list, siteWarning(s, "unsafe", fmt.Sprintf("%.200q is an SQLite database, which can lose writes with storage.delegations", file),
 			"use MariaDB, or turn that off: iwx-cluster-setup config set storage.delegations=false"))
 	} else if wal != "" {
-		list = append(list, siteWarning(s, "unsafe", fmt.Sprintf("%.200q uses SQLite's WAL mode, which loses writes between servers", wal),
-			"set the application's journal mode to DELETE, or use MariaDB; see iwx-site-files(7)"))
+		list = append(list, sitehost.WALWarning(s, wal))
 	}
 	if file, err := os.Readlink(root + locks.ReadOnlyRecord(s.UID)); err == nil && host.Within(file, s.Dir) {
 		list = append(list, siteWarning(s, "unsafe", fmt.Sprintf("PHP took LOCK_EX on %.200q without write access, which fails on nodes", file),
