@@ -152,11 +152,20 @@ func (r *Relay) obey(ctx context.Context, conn net.Conn) (exit bool, err error) 
 	}
 	if order.Settings != nil {
 		r.apply(ctx, *order.Settings)
-		if err := atomicfile.WriteJSON(filepath.Join(r.Dir, settingsFile), order.Settings); err != nil {
+		if err := r.save(order.Settings); err != nil {
 			r.Log.Error("cannot save the settings", "error", err)
 		}
 	}
 	return order.Exit, json.NewEncoder(conn).Encode(r.state)
+}
+
+// save writes the settings for the next process. Package atomicfile would call fchown(2), which the unit forbids.
+func (r *Relay) save(settings *Settings) error {
+	data, err := json.Marshal(settings)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(r.Dir, settingsFile), data, 0o600)
 }
 
 // apply opens and closes ports to match the settings. It cuts no connection.

@@ -158,6 +158,9 @@ func PrepareStart(ctx context.Context, b *client.Balancing) error {
 		return err
 	}
 	balancer.WarnOfPaths(b.UI, results)
+	if err := b.AwaitItems(ctx, relayLimit, relay.Kind); err != nil { // A server gets no clients until then.
+		b.Warnf("%s", fault.Message(err))
+	}
 	if slices.ContainsFunc(results, func(r balancer.PathResult) bool { return r.Node != "" && r.Status == prereq.Warn }) {
 		return nil // the next start decides
 	}

@@ -3,6 +3,7 @@ package engines
 import (
 	"context"
 	"strings"
+	"time"
 
 	"iwx/lib/desired"
 	"iwx/lib/lb"
@@ -11,6 +12,9 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
+
+// relayLimit is how long a start waits for the servers to set up their relays.
+const relayLimit = 15 * time.Second
 
 // checkRelays fails if a server would need a relay with HAProxy, and cannot run one. That server would get no clients.
 func checkRelays(ctx context.Context, b *client.Balancing) error {
