@@ -101,7 +101,26 @@ func (f *field) compareRelays(ctx context.Context, readme io.Writer, c *cluster)
 	}
 	pause(ctx, time.Second)
 	ours, theirs := route{virtual + ":81", c.relay(server)}, route{virtual + ":82", []int{pids[server.name]}}
+	if err := slackenTimers(ours.pids); err != nil {
+		return err
+	}
 	return f.compareCosts(ctx, readme, []string{"the relay", "HAProxy in its place"}, ours, theirs)
+}
+
+// slackenTimers gives the threads of processes the TimerSlackNSec of iwx-relay.service.
+func slackenTimers(pids []int) error {
+	for _, pid := range pids {
+		threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+		if err != nil {
+			return err
+		}
+		for _, thread := range threads {
+			if err := os.WriteFile(filepath.Join("/proc", thread.Name(), "timerslack_ns"), []byte("4000000"), 0); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // relay returns the PID of a server's relay, if it runs.
