@@ -109,6 +109,22 @@ func TestDump(t *testing.T) {
 			f.Expect("USE "+copied+"; SELECT a.n >= b.n AND b.n >= c.n AND c.n >= a.n - 1 FROM a, b, c", "1")
 		},
 
+		"a dump does without the lock if a write keeps it, and says so": func(f fixture) {
+			of := f.site("busy", "CREATE TABLE t (n INT) ENGINE=MyISAM; INSERT INTO t VALUES (1)")
+			release := f.hold(of, "LOCK TABLES t WRITE")
+			content, ended := f.content(), make(chan error, 1)
+			go func() {
+				_, err := Dump(f.Context(), f.Server, of, content)
+				ended <- err
+			}()
+			f.until("SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'SELECT SQL_NO_CACHE%'", "1")
+			release()
+			f.Check(<-ended)
+			if dump := f.dumpText(of); !strings.Contains(dump, "too busy to be locked") || !strings.Contains(dump, "(1);") {
+				f.Error(dump)
+			}
+		},
+
 		"a table named like the mark of earlier versions is dumped": func(f fixture) {
 			of := f.site("marked", oneTable)
 			good := f.dump(of)
