@@ -5,6 +5,8 @@
 //
 //	web BINDIR [CONTENDER...]
 //	web BINDIR relay [EARLIER]            what the relay costs; EARLIER has the tools of a release without one
+//	web BINDIR speed                      only the requests a second
+//	web BINDIR outages                    only the outages, behind iwx
 //	web BINDIR php                        changes to many PHP sites on a cluster
 //	web BINDIR scale [FLAG...]            the schedulers wlc and site, with WordPress on 1, 2 and 4 servers
 //	web BINDIR pages [PART...]            what WordPress pages cost, or the parts warm, stopped, cache, floods and many
@@ -58,6 +60,10 @@ func bench(ctx context.Context, bin string, names []string) error {
 	switch {
 	case slices.Equal(names, []string{"php"}):
 		only, names = (*field).php, nil
+	case slices.Equal(names, []string{"speed"}):
+		only, names = func(f *field, ctx context.Context, w io.Writer) error { return f.speed(ctx, contenders(), w) }, nil
+	case slices.Equal(names, []string{"outages"}):
+		only, names = (*field).ownOutages, nil
 	case len(names) > 0 && names[0] == "relay":
 		earlier := strings.Join(names[1:], "")
 		only, names = func(f *field, ctx context.Context, w io.Writer) error { return f.relay(ctx, w, earlier) }, nil

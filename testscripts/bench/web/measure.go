@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"strings"
 	"syscall"
@@ -69,6 +70,14 @@ func (f *field) measure(ctx context.Context, c contender, t *load.Table) error {
 		t.Add(c.name, e.name, list)
 	}
 	return nil
+}
+
+// ownOutages measures only iwx, to compare its versions.
+func (f *field) ownOutages(ctx context.Context, w io.Writer) error {
+	var table load.Table
+	err := f.measure(ctx, contenders()[0], &table)
+	fmt.Fprint(w, &table)
+	return err
 }
 
 // meet applies an event to each of the servers, one after the other.
