@@ -35,7 +35,8 @@ func Targets(setup Setup, servers []Server) []health.Target {
 					Service: p.Key().String() + " " + s.ID,
 				}
 				if d.relayed {
-					target.RelayKey, target.AsksRelay = s.Relay.Key, check.WithDefaults().Level == health.Connect
+					target.RelayKey, target.AsksRelay = s.Relay.Key, !s.hasOwnPort(p)
+					target.OnlyAsks = target.AsksRelay && check.WithDefaults().Level == health.Connect
 					target.Awaited = s.relayFault(p, d) != ""
 				}
 				// A target that changes is probed at once, so the end of a drain has all ports checked.
@@ -86,11 +87,15 @@ func (s *Server) destinations(p *Policy, f Forwarding) []destination {
 	return []destination{plain}
 }
 
+// hasOwnPort reports whether the service itself listens at its ProxyPort, as it does until the relay can replace that.
+func (s *Server) hasOwnPort(p *Policy) bool {
+	service := p.proxiable()
+	return service.Kind != health.HTTP && slices.Contains(s.Proxied, service.Name)
+}
+
 // relayFault returns why a destination must not get its first clients: any program may be listening there.
 func (s *Server) relayFault(p *Policy, d destination) string {
-	service := p.proxiable()
-	hasOwnPort := service.Kind != health.HTTP && slices.Contains(s.Proxied, service.Name)
-	if !d.relayed || hasOwnPort {
+	if !d.relayed || s.hasOwnPort(p) {
 		return ""
 	}
 	return s.Relay.Fault

@@ -33,7 +33,8 @@ type dialog struct {
 	addr  string // of the service, for a Host field
 	now   func() time.Time
 
-	fields []byte // of the PROXY header, after the addresses
+	fields    []byte // of the PROXY header, after the addresses
+	asksRelay bool
 
 	input    *io.LimitedReader // what may still be read from the service
 	text     *bufio.Reader
@@ -44,7 +45,7 @@ type dialog struct {
 
 // newDialog begins a conversation on a connection to the target.
 func newDialog(conn net.Conn, t Target, now func() time.Time) *dialog {
-	d := &dialog{check: t.Check, now: now, addr: t.Addr.String(), fields: relayFields(t)}
+	d := &dialog{check: t.Check, now: now, addr: t.Addr.String(), fields: relayFields(t), asksRelay: t.AsksRelay}
 
 	// The Host field has the port only if it is not the usual one (RFC 9110 §7.2).
 	usual := t.Check.Kind == HTTP && t.Addr.Port() == 80 || t.Check.Kind == HTTPS && t.Addr.Port() == 443 || t.RelayKey != ""
@@ -88,8 +89,8 @@ func (d *dialog) expect(what string) {
 // protocol begins with one.
 func (d *dialog) open() error {
 	if d.check.Proxy {
-		if _, err := d.conn.Write(proxyHeader(d.conn, d.fields)); err != nil {
-			return d.failed(err)
+		if err := d.sendHeader(); err != nil {
+			return err
 		}
 	}
 	if d.check.Kind.TLS() {
@@ -118,8 +119,11 @@ func relayFields(t Target) (fields []byte) {
 	if t.RelayKey != "" {
 		fields = appendWithLength(append(fields, KeyField), []byte(t.RelayKey))
 	}
-	if t.AsksRelay {
-		fields = appendWithLength(append(fields, AskField), nil)
+	switch {
+	case t.OnlyAsks:
+		fields = appendWithLength(append(fields, AskField), []byte{1})
+	case t.AsksRelay:
+		fields = appendWithLength(append(fields, AskField), []byte{0})
 	}
 	return fields
 }
@@ -128,13 +132,32 @@ func appendWithLength(message, value []byte) []byte {
 	return append(binary.BigEndian.AppendUint16(message, uint16(len(value))), value...)
 }
 
-// askRelay fails unless the relay answers that its service accepts connections.
-func (d *dialog) askRelay() error {
-	if err := d.send("answer of the relay", string(proxyHeader(d.conn, d.fields))); err != nil {
-		return err
+// sendHeader sends the PROXY header. If that asks the relay, it fails unless a stranger can reach the service.
+func (d *dialog) sendHeader() error {
+	if _, err := d.conn.Write(proxyHeader(d.conn, d.fields)); err != nil {
+		return d.failed(err)
 	}
-	_, err := d.readLine()
-	return err
+	if !d.asksRelay {
+		return nil
+	}
+	var answer []byte
+	for next := make([]byte, 1); len(answer) < maxQuoted; answer = append(answer, next[0]) { // What follows may be TLS.
+		if _, err := io.ReadFull(d.conn, next); err != nil {
+			return d.failed(err)
+		}
+		if next[0] == '\n' {
+			break
+		}
+	}
+	switch string(answer) {
+	case Reachable:
+		return nil
+	case Absent:
+		return &probeError{Refused, "connection refused"}
+	case Unanswered:
+		return &probeError{TimedOut, "its relay gets no answer for a visitor: the service is overloaded, or the server's firewall or routing drops it"}
+	}
+	return &probeError{Failed, "is not iwx's relay: it answered " + quote(string(answer))}
 }
 
 // send sends text, and begins to wait for something.

@@ -72,16 +72,20 @@ type Target struct {
 
 	// These are set if Addr is a port of package relay.
 	RelayKey  string // admits the check
-	AsksRelay bool   // the check only connects, so the relay has to say whether the service accepts connections
+	AsksRelay bool   // the relay says first whether a stranger can reach the service
+	OnlyAsks  bool   // that is all, since the check only connects
 	Awaited   bool   // the relay has not been set up yet, so no result counts as the first
 }
 
 // What iwx adds to version 2 of the PROXY protocol, between its balancer and its relay.
 const (
 	KeyField = 0x05 // has the cluster's key; PP2_TYPE_UNIQUE_ID is the only field that HAProxy 2.4 can fill in
-	AskField = 0xE0 // asks whether the service can be reached, in place of a connection to it
+	AskField = 0xE0 // asks whether a stranger can reach the service; the value 1 asks for nothing else
 
-	Reachable = "ok\n" // the relay's answer if so
+	// The relay's answers, each a line before the service's own data.
+	Reachable  = "ok"
+	Absent     = "refused"
+	Unanswered = "silent"
 )
 
 // Outcome is the outcome of a probe.

@@ -65,8 +65,8 @@ func (p *Prober) probe(ctx context.Context, t Target) (warning string, err error
 	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	d := newDialog(conn, t, p.Now)
-	if t.AsksRelay {
-		return "", d.askRelay()
+	if t.OnlyAsks {
+		return "", d.sendHeader()
 	}
 	if err := d.open(); err != nil {
 		return "", err
@@ -76,7 +76,7 @@ func (p *Prober) probe(ctx context.Context, t Target) (warning string, err error
 }
 
 // isHandshakeOnly reports whether only the server's kernel answers the probe.
-func (t Target) isHandshakeOnly() bool { return t.Check.Level == Connect && !t.AsksRelay }
+func (t Target) isHandshakeOnly() bool { return t.Check.Level == Connect && !t.OnlyAsks }
 
 // rawSocket is a connection that was made without package net. With hundreds of connections a
 // second, that saves a third of the work. And net reports a timeout for an answer that came

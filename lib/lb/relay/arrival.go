@@ -60,7 +60,7 @@ func (a *arrival) handle(uint32) {
 		return
 	}
 	service := a.port.service
-	if !asked.isAsk && !needsProbe(asked.client, service) {
+	if !asked.asks && asked.client.Addr().Is4() == service.Addr().Is4() {
 		a.connect(route{from: asked.client, to: service}, asked.data)
 		return
 	}
@@ -86,21 +86,40 @@ func (a *arrival) awaitHeader() {
 }
 
 // connectAfterProbe serves a request that needs a probe first. It runs outside the loop, since that may take a while.
+//
+// A check keeps the manager's address, which the service may have to recognize. But that address passes firewalls that
+// stop visitors, and on the manager it needs no rules for its replies. So a check asks for a stranger's probe too.
 func (a *arrival) connectAfterProbe(spec *Spec, asked request) error {
-	chosen, err := spec.probeRoute(asked, a.port.service)
+	answer := health.Reachable
+	if asked.asks {
+		answer = answerFor(probe(a.port.service))
+	}
+	chosen := spec.chooseRoute(asked.client, a.port.service)
 	a.port.loop.do(func() {
-		switch {
-		case err != nil:
-			a.port.doubted.Set()
-			a.close()
-		case asked.isAsk:
-			_, _ = unix.Write(a.fd, []byte(health.Reachable)) // The check sees a failure.
-			a.close()
-		default:
-			a.connect(chosen, asked.data)
+		if asked.asks {
+			_, _ = unix.Write(a.fd, []byte(answer+"\n")) // The check sees a failure.
 		}
+		if answer == health.Absent {
+			a.port.doubted.Set()
+		}
+		if answer != health.Reachable || asked.onlyAsks {
+			a.close()
+			return
+		}
+		a.connect(chosen, asked.data)
 	})
-	return err
+	return nil
+}
+
+// answerFor returns what a check is told about the result of a probe.
+func answerFor(err error) string {
+	switch {
+	case err == nil:
+		return health.Reachable
+	case isAbsent(err):
+		return health.Absent
+	}
+	return health.Unanswered
 }
 
 // connect links the connection to the service.

@@ -18,26 +18,19 @@ const probeLimit = 500 * time.Millisecond
 // route has the two ends of a connection to a service.
 type route struct{ from, to netip.AddrPort }
 
-// needsProbe reports whether a client's route can only be chosen by probeRoute.
-func needsProbe(client, service netip.AddrPort) bool {
-	return client.Addr().Is4() != service.Addr().Is4() || client.Addr() == service.Addr()
-}
-
-// probeRoute returns the route for a request.
-func (s *Spec) probeRoute(asked request, service netip.AddrPort) (route, error) {
-	client, is4 := asked.client, asked.client.Addr().Is4()
+// chooseRoute returns a client's route to a service. For a client of the other IP version, it probes the service.
+func (s *Spec) chooseRoute(client, service netip.AddrPort) route {
+	is4 := client.Addr().Is4()
 	standIn := netip.AddrPortFrom(StandIn(is4), service.Port())
 	switch {
-	case asked.isAsk || is4 == service.Addr().Is4():
-		// The replies to a server's own address return without any rules. So the manager's check of its own services
-		// would pass while all visitors fail, if it had no probe.
-		return route{from: client, to: service}, probe(service)
+	case is4 == service.Addr().Is4():
+		return route{from: client, to: service}
 	case s.OneMachine():
-		return route{from: netip.AddrPortFrom(service.Addr(), 0), to: service}, nil
+		return route{from: netip.AddrPortFrom(service.Addr(), 0), to: service}
 	case s.BothFamilies && !isAbsent(probe(standIn)):
-		return route{from: client, to: standIn}, nil
+		return route{from: client, to: standIn}
 	}
-	return route{from: netip.AddrPortFrom(Substitute(client.Addr()), client.Port()), to: service}, nil
+	return route{from: netip.AddrPortFrom(Substitute(client.Addr()), client.Port()), to: service}
 }
 
 // open returns a socket that has begun to connect. It has the client's port too if that is free, because the kernel takes

@@ -17,9 +17,10 @@ import (
 
 // request is what a balancer asks for.
 type request struct {
-	client netip.AddrPort
-	isAsk  bool   // it only wants to know whether the service can be reached; see health.AskField
-	data   []byte // what has arrived after the header
+	client   netip.AddrPort
+	asks     bool // whether a stranger can reach the service; see health.AskField
+	onlyAsks bool
+	data     []byte // what has arrived after the header
 }
 
 // isBalancer reports whether a balancer has an address.
@@ -53,7 +54,7 @@ func (s *Spec) admit(peer netip.AddrPort, received []byte) (request, error) {
 		case health.KeyField:
 			hasKey = s.Key != "" && subtle.ConstantTimeCompare(field.Value, []byte(s.Key)) == 1
 		case health.AskField:
-			asked.isAsk = true
+			asked.asks, asked.onlyAsks = true, bytes.Equal(field.Value, []byte{1})
 		}
 	}
 	if !hasKey && !contains(s.Proxies, peer.Addr()) {

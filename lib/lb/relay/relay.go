@@ -12,6 +12,7 @@ import (
 	"net/netip"
 
 	"iwx/lib/converge"
+	"iwx/lib/sys/host"
 )
 
 // Kind is the kind of the profile's item for the relay.
@@ -53,7 +54,12 @@ func StandIn(is4 bool) netip.Addr {
 }
 
 // Stranger returns an address that no server has and no rule trusts. The relay probes its services from there.
-func Stranger(is4 bool) netip.Addr { return StandIn(is4).Prev() }
+func Stranger(is4 bool) netip.Addr {
+	if is4 {
+		return host.Internet()[0]
+	}
+	return host.Internet()[1]
+}
 
 // Substitute returns the address by which a service knows a visitor of an IP version that it does not accept. An IPv6
 // visitor gets one in the reserved network 240.0.0.0/4, which is the same for all of its /64. An IPv4 visitor gets its own
@@ -65,6 +71,6 @@ func Substitute(visitor netip.Addr) netip.Addr {
 		return netip.AddrFrom16(bytes)
 	}
 	sum := sha256.Sum256(bytes[:8])
-	first := 241 + sum[0]%14 // 240 has the relay's own addresses, and 255 the broadcast address.
+	first := 241 + sum[0]%14 // 240 has the StandIn, and 255 the broadcast address.
 	return netip.AddrFrom4([4]byte{first, sum[1], sum[2], sum[3]})
 }

@@ -171,7 +171,7 @@ func TestLargeTransfer(t *testing.T) {
 // TestPortFollowsService: a balancer can only try another server if the connection is refused.
 func TestPortFollowsService(t *testing.T) {
 	s := newScene(t, "127.88.1.3")
-	target := health.Target{Addr: s.port(), Check: health.Check{Proxy: true, Connect: time.Minute, Timeout: time.Minute}, RelayKey: key, AsksRelay: true}
+	target := health.Target{Addr: s.port(), Check: health.Check{Proxy: true, Connect: time.Minute, Timeout: time.Minute}, RelayKey: key, AsksRelay: true, OnlyAsks: true}
 	settings := &relay.Settings{Spec: relay.Spec{
 		Addr: s.service.Addr(), Ports: []uint16{s.service.Port()}, Key: key, Managers: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")},
 	}}
@@ -183,10 +183,16 @@ func TestPortFollowsService(t *testing.T) {
 	}
 
 	s.stop()
-	if got := check(); got.Up() {
+	if got := check(); got != health.Refused {
 		t.Errorf("without the service: %s", got)
 	}
-	testenv.Until(t, "the relay refuses connections", func() bool { return check() == health.Refused })
+	testenv.Until(t, "the relay refuses connections", func() bool {
+		conn, err := s.dial(manager)
+		if err == nil {
+			conn.Close()
+		}
+		return errors.Is(err, syscall.ECONNREFUSED)
+	})
 	if _, err := net.Listen("tcp", s.port().String()); !errors.Is(err, syscall.EADDRINUSE) {
 		t.Errorf("another program can take the port: %v", err)
 	}

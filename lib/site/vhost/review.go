@@ -30,6 +30,9 @@ func (s *Server) Review(ctx context.Context, own netip.Addr, arrivals []netip.Ad
 	}
 	ours, stock := s.ours(), s.stock()
 	for _, at := range arrivals {
+		if at.Addr().Is4() != own.Is4() && l.serving(at.Addr(), at.Port()) == nil { // The relay then changes the IP version.
+			at = netip.AddrPortFrom(own, at.Port())
+		}
 		reached := lists.Set(lists.Map(l.serving(at.Addr(), at.Port()), func(h *webconf.VirtualHost) string { return h.Name }))
 		for _, h := range l.hosts {
 			isAuxiliary := ours(h.File) && !s.isSiteFile(h.File) || stock != "" && h.File == stock

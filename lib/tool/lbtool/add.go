@@ -68,7 +68,9 @@ func (v *addVerb) Run(c *cli.Context, b *balancing) error {
 	v.explainDefaults(c, added)
 	v.warnPersistence(c, added)
 	b.warnSplitClients(c, added)
-	balancer.WarnOfBlocks(c, b.Server)
+	if slices.ContainsFunc(added, func(p lb.Policy) bool { return p.Check.Kind.Web() }) {
+		balancer.WarnOfBlocks(c, b.Server)
+	}
 	b.warnIdle(c)
 	return nil
 }

@@ -30,14 +30,22 @@ const mark = 0x69
 //
 // They do not depend on the ports in use, since connections stay open when their service is no longer balanced.
 func marks(spec relay.Spec) string {
-	opened := ""
-	for _, addr := range destinations(spec) { // The replies to any other local program stay on this server anyway.
-		opened += fmt.Sprintf("%s daddr %s tcp dport %s %s ct mark set %#x\n",
-			firewall.Family(addr), addr, portSet(lb.Ports(lb.Proxiable())), firewall.Opening, mark)
+	opened, unchanged := "", ""
+	for _, addr := range destinations(spec) {
+		// The server's own programs connect from the address itself. A client may have a connection of its own with the same
+		// ports, which is not new.
+		family := firewall.Family(addr)
+		opened += fmt.Sprintf("%s daddr %s %[1]s saddr != %[2]s tcp dport %s ct state new ct mark set %#x\n",
+			family, addr, portSet(lb.Ports(lb.Proxiable())), mark)
+		unchanged += fmt.Sprintf("ct mark %#x snat %s to %[2]s saddr\n", mark, family)
 	}
 	replies := fmt.Sprintf("ct mark %#x ct direction reply meta mark set %#[1]x\n", mark)
 	const mangle = -150 // after connection tracking, and before NAT
 	chains := firewall.Chain("route", "output", mangle, opened+replies) + firewall.Chain("filter", "prerouting", mangle, replies)
+
+	// Only the first NAT rule counts. A later one that masquerades everything would give all clients the server's address.
+	const beforeOthers = -190
+	chains += firewall.Chain("nat", "postrouting", beforeOthers, unchanged)
 	if spec.SiteUIDs == "" {
 		return chains
 	}

@@ -23,7 +23,7 @@ func Watch(ctx context.Context, items func() []converge.Item) error {
 	changed := wait.NewSignal()
 	groups := map[int]uint32{ // a bit for each group
 		unix.NETLINK_NETFILTER: 1 << (unix.NFNLGRP_NFTABLES - 1),
-		unix.NETLINK_ROUTE:     1<<(unix.RTNLGRP_IPV4_RULE-1) | 1<<(unix.RTNLGRP_IPV6_RULE-1),
+		unix.NETLINK_ROUTE:     1<<(unix.RTNLGRP_IPV4_RULE-1) | 1<<(unix.RTNLGRP_IPV6_RULE-1) | 1<<(unix.RTNLGRP_LINK-1),
 	}
 	for family, bits := range groups {
 		conn, err := netlink.Dial(family, &netlink.Config{Groups: bits})
