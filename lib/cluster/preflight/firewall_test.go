@@ -76,7 +76,7 @@ func TestOpenPortsFollowUsage(t *testing.T) {
 func TestOpenPorts(t *testing.T) {
 	const (
 		services = "25 80 110 143 443 465 587 993 995 "
-		proxied  = " 10025 10110 10143 10443 10465 10587 10993 10995 14190"
+		proxied  = " 10025 10080 10110 10143 10443 10465 10587 10993 10995 14190"
 	)
 	for name, tt := range map[string]struct {
 		host Host

@@ -306,7 +306,7 @@ func TestSourcePorts(t *testing.T) {
 		want                   Result
 	}{
 		{"the kernel's own", "32768\t60999\n", "\n", Result{prereq.OK, "cannot occupy", ""}},
-		{"widened", "1024 65535", "", Result{prereq.Warn, "2480,2481,10025,10110,10143,10443,10465,10587,10993,10995,14190", "=2480,2481,10025"}},
+		{"widened", "1024 65535", "", Result{prereq.Warn, "2480,2481,10025,10080,10110,10143,10443,10465,10587,10993,10995,14190", "=2480,2481,10025"}},
 		{"widened above the API", "10000 65535", "", Result{prereq.Warn, "the cluster's ports: 10025,", "=10025,"}},
 		{"reserved in part", "1024 65535", "8080,10000-10999", Result{prereq.Warn, "the cluster's ports: 2480,2481", "=8080,10000-10999,2480,2481,14190 "}},
 		{"reserved", "1024 65535", "2480-2481,10000-10999,14190", Result{prereq.OK, "cannot occupy", ""}},
