@@ -190,3 +190,53 @@ func odd(random *rand.Rand, usual string) string {
 	}
 	return string(text)
 }
+
+// TestEndpointAndRelay: a member that is reached through its relay needs both that and its health endpoint.
+func TestEndpointAndRelay(t *testing.T) {
+	testenv.Need(t, "haproxy")
+	listen := func(at string) net.Listener {
+		listener, err := net.Listen("tcp", at)
+		check(t, err)
+		t.Cleanup(func() { listener.Close() })
+		return listener
+	}
+	vip := testenv.FreePort(t, "127.0.0.9")
+	endpoint := testenv.FreePort(t, "127.0.9.1").Port()
+	p := policy("http", vip.Addr().String(), vip.Port(), health.HTTP, func(p *lb.Policy) {
+		p.Fallback, p.ServerPort, p.Check.Proxy = lb.ToNone, 10080, true
+		p.Check.Interval, p.Check.Rise, p.Check.Fall = 100*time.Millisecond, 1, 1
+	})
+	report := lb.ServiceReport{Policy: p}
+	want := map[string]string{}
+	for _, server := range []struct {
+		name, addr string
+		hasRelay   bool
+		status     int
+		want       string
+	}{
+		{"healthy", "127.0.9.1", true, http.StatusOK, "UP L7OK"},
+		{"drained", "127.0.9.2", true, http.StatusServiceUnavailable, "DOWN L7RSP"},
+		{"no-relay", "127.0.9.3", false, http.StatusOK, "DOWN L4CON"},
+	} {
+		if server.hasRelay {
+			listen(server.addr + ":10080")
+		}
+		answer := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(server.status) }
+		routes := http.NewServeMux()
+		routes.HandleFunc("GET /"+p.Name(), answer)
+		go http.Serve(listen(fmt.Sprintf("%s:%d", server.addr, endpoint)), routes)
+		report.Members = append(report.Members, member(server.name, server.addr, 10080, nil))
+		want[server.name] = server.want
+	}
+
+	plan := &export.Plan{Cluster: "shop", Endpoint: endpoint, Services: []lb.ServiceReport{report}}
+	servers := haproxy(t, config(t, plan, "haproxy"))
+	testenv.Until(t, fmt.Sprint("HAProxy's verdicts are ", want), func() bool {
+		got := map[string]string{}
+		for _, row := range servers() {
+			got[row[1]] = row[17] + " " + row[36]
+		}
+		delete(got, "svname") // the header
+		return maps.Equal(got, want)
+	})
+}

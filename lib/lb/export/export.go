@@ -151,6 +151,14 @@ func (s virtualService) Upstream() string {
 // without a name.
 func (s virtualService) Path() string { return "/" + s.Name() }
 
+// RelayPort returns the port at which the members' relays take the service's clients, or 0 if it does not use them.
+func (s virtualService) RelayPort() uint16 {
+	if !s.Check.Proxy || !slices.Contains(lb.ProxyPorts(lb.Proxiable()), s.ServerPort) {
+		return 0
+	}
+	return s.ServerPort
+}
+
 // SNI returns the host name for TLS. An address is not allowed there (RFC 6066 §3).
 func (s virtualService) SNI() string {
 	if net.ParseIP(s.Check.Host) != nil {
