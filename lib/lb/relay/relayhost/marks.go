@@ -21,14 +21,17 @@ import (
 // table has the relay's rules in nftables.
 const table firewall.Table = "iwx-relay"
 
-// mark is set on the relay's connections, and on the replies in them. Other programs test single bits of a mark, so this
-// one has none that Docker, Kubernetes, Calico, Cilium or Tailscale use.
-const mark = 0x69
+// Other programs test single bits of a mark, so these have none that Docker, Kubernetes, Calico, Cilium or Tailscale use.
+const (
+	mark          = 0x69 // on the relay's connections, and on the replies of this server's own programs
+	forwardedMark = 0x6a // on the replies from a container
+)
 
 // marks returns the chains that mark the replies to the relay. They mark the connection and not the socket,
 // so that they also work for a service in a container, whose replies are forwarded.
 //
-// They do not depend on the ports in use, since connections stay open when their service is no longer balanced.
+// They do not depend on the ports in use, since connections stay open when their service is no longer balanced. They also
+// apply ufw's bans to the relay's connections.
 func marks(spec relay.Spec) string {
 	opened, unchanged := "", ""
 	for _, addr := range destinations(spec) {
@@ -40,12 +43,18 @@ func marks(spec relay.Spec) string {
 		unchanged += fmt.Sprintf("ct mark %#x snat %s to %[2]s saddr\n", mark, family)
 	}
 	replies := fmt.Sprintf("ct mark %#x ct direction reply meta mark set %#[1]x\n", mark)
+	forwarded := fmt.Sprintf("ct mark %#x ct direction reply iif != lo meta mark set %#x\n", mark, forwardedMark)
 	const mangle = -150 // after connection tracking, and before NAT
-	chains := firewall.Chain("route", "output", mangle, opened+replies) + firewall.Chain("filter", "prerouting", mangle, replies)
+	chains := firewall.Chain("route", "output", mangle, opened+replies)
+	chains += firewall.Chain("filter", "prerouting", mangle, forwarded)
 
 	// Only the first NAT rule counts. A later one that masquerades everything would give all clients the server's address.
 	const beforeOthers = -190
 	chains += firewall.Chain("nat", "postrouting", beforeOthers, unchanged)
+	if bans := firewall.UFWBans("/"); bans != "" {
+		others := fmt.Sprintf("ct state != new accept\nct mark != %#x accept\n", mark)
+		chains += firewall.Chain("filter", "input", 0, others+bans)
+	}
 	if spec.SiteUIDs == "" {
 		return chains
 	}

@@ -14,13 +14,19 @@ import (
 // This file maintains the policy routing of the relay, by rtnetlink(7). In the words of ip(8), for each IP version:
 //
 //	ip route add local default dev lo table 27000
+//	ip rule add pref 104 fwmark 0x6a iif lo lookup main
 //	ip rule add pref 105 fwmark 0x69 lookup 27000
+//	ip rule add pref 105 fwmark 0x6a lookup 27000
 //	ip rule add pref 40000 iif lo from ADDRESS lookup 27000
 //
-// The kernel looks for a route before nftables can mark a reply. The second rule comes after the main table, and provides
+// The first rule is for the reverse path filter. With src_valid_mark, which Tailscale and wg-quick set, it would take the
+// source of a container's reply for a local address, and drop the packet.
+//
+// The kernel looks for a route before nftables can mark a reply. The last rule comes after the main table, and provides
 // one on a server without a default route. ADDRESS is the server's, or the relay.StandIn, which gets a local route too.
 const (
 	routingTable     = 27000
+	reversePriority  = 104
 	markedPriority   = 105
 	unroutedPriority = 40000
 	loopbackIndex    = 1
@@ -44,10 +50,7 @@ func hasRoutes(spec relay.Spec) bool {
 		return false
 	}
 	defer conn.Close()
-	for _, addr := range destinations(spec) {
-		if addr != spec.Addr && !isUsable(conn, addr) {
-			continue
-		}
+	for _, addr := range usableDestinations(conn, spec) {
 		if !isLocal(conn, addr, 0) || !isLocal(conn, relay.Stranger(addr.Is4()), mark) {
 			return false
 		}
@@ -55,9 +58,12 @@ func hasRoutes(spec relay.Spec) bool {
 	return true
 }
 
-// isUsable reports whether the server has the IP version of an address, which an administrator can turn off.
-func isUsable(conn *netlink.Conn, addr netip.Addr) bool {
-	return addr.Is4() || isLocal(conn, netip.IPv6Loopback(), 0)
+// usableDestinations leaves out the stand-in for IPv6 if the administrator has turned that off.
+func usableDestinations(conn *netlink.Conn, spec relay.Spec) []netip.Addr {
+	if spec.BothFamilies && spec.Addr.Is4() && !isLocal(conn, netip.IPv6Loopback(), 0) {
+		return []netip.Addr{spec.Addr}
+	}
+	return destinations(spec)
 }
 
 // isLocal reports whether packets with a mark stay on this server if they are for an address.
@@ -77,13 +83,12 @@ func addRoutes(spec relay.Spec) error {
 		return err
 	}
 	defer conn.Close()
-	for _, addr := range destinations(spec) {
-		if addr != spec.Addr && !isUsable(conn, addr) {
-			continue
-		}
+	for _, addr := range usableDestinations(conn, spec) {
 		failures := []error{
 			changeRoute(conn, unix.RTM_NEWROUTE, create, routingTable, everywhere(addr)),
-			addMarkedRule(conn, addr),
+			changeReverseRule(conn, unix.RTM_NEWRULE, create, addr),
+			addMarkedRule(conn, addr, forwardedMark),
+			addMarkedRule(conn, addr, mark),
 			addUnroutedRule(conn, addr),
 		}
 		if addr != spec.Addr {
@@ -111,6 +116,7 @@ func deleteRoutes() error {
 			attributes.Uint32(unix.FRA_TABLE, routingTable)
 			_, err = send(conn, unix.RTM_DELRULE, netlink.Acknowledge, header{family: familyOf(addr)}, attributes)
 		}
+		_ = changeReverseRule(conn, unix.RTM_DELRULE, netlink.Acknowledge, addr)
 		_ = changeRoute(conn, unix.RTM_DELROUTE, netlink.Acknowledge, routingTable, everywhere(addr))
 		_ = changeRoute(conn, unix.RTM_DELROUTE, netlink.Acknowledge, unix.RT_TABLE_LOCAL, netip.PrefixFrom(addr, addr.BitLen()))
 	}
@@ -131,15 +137,23 @@ func changeRoute(conn *netlink.Conn, request netlink.HeaderType, flags netlink.H
 	return err
 }
 
-func addMarkedRule(conn *netlink.Conn, addr netip.Addr) error {
-	attributes := ruleAttributes(markedPriority)
-	attributes.Uint32(unix.FRA_FWMARK, mark)
+func changeReverseRule(conn *netlink.Conn, request netlink.HeaderType, flags netlink.HeaderFlags, addr netip.Addr) error {
+	attributes := ruleAttributes(reversePriority, unix.RT_TABLE_MAIN)
+	attributes.Uint32(unix.FRA_FWMARK, forwardedMark)
+	attributes.String(unix.FRA_IIFNAME, "lo")
+	_, err := send(conn, request, flags, header{family: familyOf(addr), kind: unix.FR_ACT_TO_TBL}, attributes)
+	return err
+}
+
+func addMarkedRule(conn *netlink.Conn, addr netip.Addr, packetMark uint32) error {
+	attributes := ruleAttributes(markedPriority, routingTable)
+	attributes.Uint32(unix.FRA_FWMARK, packetMark)
 	_, err := send(conn, unix.RTM_NEWRULE, create, header{family: familyOf(addr), kind: unix.FR_ACT_TO_TBL}, attributes)
 	return err
 }
 
 func addUnroutedRule(conn *netlink.Conn, from netip.Addr) error {
-	attributes := ruleAttributes(unroutedPriority)
+	attributes := ruleAttributes(unroutedPriority, routingTable)
 	attributes.String(unix.FRA_IIFNAME, "lo")
 	attributes.Bytes(unix.FRA_SRC, from.AsSlice())
 	rule := header{family: familyOf(from), sourceBits: from.BitLen(), kind: unix.FR_ACT_TO_TBL}
@@ -147,11 +161,11 @@ func addUnroutedRule(conn *netlink.Conn, from netip.Addr) error {
 	return err
 }
 
-// ruleAttributes returns what both rules have. systemd-networkd deletes the rules of others, but not the kernel's.
-func ruleAttributes(priority uint32) *netlink.AttributeEncoder {
+// ruleAttributes returns what all rules have. systemd-networkd deletes the rules of others, but not the kernel's.
+func ruleAttributes(priority, table uint32) *netlink.AttributeEncoder {
 	attributes := netlink.NewAttributeEncoder()
 	attributes.Uint32(unix.FRA_PRIORITY, priority)
-	attributes.Uint32(unix.FRA_TABLE, routingTable)
+	attributes.Uint32(unix.FRA_TABLE, table)
 	attributes.Uint8(unix.FRA_PROTOCOL, unix.RTPROT_KERNEL)
 	return attributes
 }
