@@ -130,7 +130,7 @@ func TestMissingRules(t *testing.T) {
 	s.Command = answers(map[string]string{"firewall-cmd --state": "running", "firewall-cmd --list-all": `services: http ssh
 		ports: 443/tcp
 		rule family="ipv4" source address="10.0.0.11/32" port port="2049" protocol="tcp" accept`})
-	want := "firewall-cmd --permanent --add-port=25/tcp --add-rich-rule='rule family=ipv4 source address=10.0.0.12/32 port port=2049 protocol=tcp accept' && firewall-cmd --reload"
+	want := "firewall-cmd --permanent --add-port=25/tcp && firewall-cmd --permanent --add-rich-rule='rule family=ipv4 source address=10.0.0.12/32 port port=2049 protocol=tcp accept' && firewall-cmd --reload"
 	if got := s.Firewall(t.Context()); got.Remedy != want {
 		t.Errorf("firewalld: %+v", got)
 	}

@@ -36,7 +36,7 @@ func (h Host) Firewall(ctx context.Context) Result {
 	}
 	ports := h.openPorts(ctx)
 	if admits := firewall.UFW(h.Sys); admits != nil {
-		return h.missingRules(ctx, "ufw", admits, " && ", "%s", "ufw allow %s", "ufw allow from %[2]s to any port %s proto %s")
+		return h.missingRules(ctx, "ufw", admits, ufwCommand, "ufw allow %s", "ufw allow from %[2]s to any port %s proto %s")
 	}
 	if state, err := h.Command(ctx, "firewall-cmd", "--state"); err == nil && strings.HasPrefix(string(state), "running") {
 		return h.firewalld(ctx)
@@ -77,14 +77,28 @@ func (h Host) firewalld(ctx context.Context) Result {
 			return slices.ContainsFunc(conf.Prefixes(source), func(p netip.Prefix) bool { return p.Contains(from) })
 		})
 	}
-	return h.missingRules(ctx, "firewalld", admits, " ", "firewall-cmd --permanent %s && firewall-cmd --reload",
+	return h.missingRules(ctx, "firewalld", admits, firewalldCommand,
 		"--add-port=%s", "--add-rich-rule='rule family=%s source address=%s port port=%s protocol=%s accept'")
 }
 
+func ufwCommand(rules []string) string { return strings.Join(rules, " && ") }
+
+// firewalldCommand returns the command that applies options of firewall-cmd(1), which takes only one kind of them at a time.
+func firewalldCommand(options []string) string {
+	var commands []string
+	for _, kind := range []string{"--add-port=", "--add-rich-rule="} {
+		ofKind := lists.Filter(options, func(option string) bool { return strings.HasPrefix(option, kind) })
+		if len(ofKind) > 0 {
+			commands = append(commands, "firewall-cmd --permanent "+strings.Join(ofKind, " "))
+		}
+	}
+	commands = append(commands, "firewall-cmd --reload")
+	return strings.Join(commands, " && ")
+}
+
 // missingRules returns the rules that a firewall lacks. It opens internal ports only to the cluster. The format public
-// takes a port; internal takes an IP version, a source, a port number and a protocol; and whole takes all rules, joined by
-// separator.
-func (h Host) missingRules(ctx context.Context, name string, admits firewall.Admits, separator, whole, public, internal string) Result {
+// takes a port, and internal takes an IP version, a source, a port number and a protocol. join turns the rules into a command.
+func (h Host) missingRules(ctx context.Context, name string, admits firewall.Admits, join func([]string) string, public, internal string) Result {
 	private := []uint16{firewall.NFS, h.databasePort(ctx)}
 	private = append(private, lists.Map(lb.Proxiable(), lb.Service.ProxyPort)...)
 	var checked, closed, rules []string
@@ -113,7 +127,7 @@ func (h Host) missingRules(ctx context.Context, name string, admits firewall.Adm
 	if rules == nil {
 		return OK("%s accepts %s", name, strings.Join(slices.Compact(checked), " "))
 	}
-	return Warn(fmt.Sprintf(whole, strings.Join(rules, separator)), "%s is active and must accept %s", name, strings.Join(slices.Compact(closed), " "))
+	return Warn(join(rules), "%s is active and must accept %s", name, strings.Join(slices.Compact(closed), " "))
 }
 
 // peers returns the addresses of the other servers. Before there are any, an address in the private network stands in.
