@@ -181,7 +181,8 @@ func noteSpared(c *cli.Context, batches []batch) {
 			}
 		}
 	}
-	if ids = lists.Unique(ids); len(ids) == 0 {
+	ids = lists.Unique(ids)
+	if len(ids) == 0 {
 		return
 	}
 	c.Warnf("kept %s that a filter has redirected to %s", human.Count(len(ids), "incoming message", "incoming messages"),
