@@ -47,7 +47,8 @@ type Export struct {
 }
 
 // NewExport describes a site, or with wholeUser all the sites of its user. A site comes with everything that it may
-// need, unless there is a choice: it then has what a split would give it, and none of the account's logins.
+// need, unless there is a choice: it then has what a split would give it. One site of several never comes with the
+// account's SSH keys or SFTP password.
 func NewExport(ctx context.Context, server *local.Server, s *site.Site, wholeUser bool, choice *ownership.Choice) (*Export, error) {
 	var selection *ownership.Selection
 	if choice != nil {
@@ -70,8 +71,8 @@ func NewExport(ctx context.Context, server *local.Server, s *site.Site, wholeUse
 		e.noteSelection()
 		e.Warnings = missingSteps(selection).Warnings()
 	case !wholeUser:
-		if e.selection != nil {
-			e.noteAccountParts()
+		if e.selection != nil && e.Crontab != "" {
+			e.noteExtra("shared with other sites", []string{"the crontab"})
 		}
 		left, err := e.partsOfFormerSites(s)
 		if err != nil {
@@ -84,25 +85,41 @@ func NewExport(ctx context.Context, server *local.Server, s *site.Site, wholeUse
 
 // dropAccountParts leaves out what belongs to the account as a whole. Database users stay if the site may log in as them.
 func (e *Export) dropAccountParts() {
-	e.Keys, e.Password, e.Crontab = nil, "", ""
+	e.Crontab = ""
 	e.DatabaseUsers = lists.Filter(e.DatabaseUsers, func(u site.DatabaseUser) bool {
 		return len(u.Grants) > 0 || e.selection.TakesDatabase(u.Name)
 	})
 }
 
-// noteAccountParts names what dropAccountParts would leave out.
-func (e *Export) noteAccountParts() {
-	var parts []string
-	if e.Crontab != "" {
-		parts = append(parts, "the crontab")
+// sshDir has the user's private keys, and the authorized keys unless iwx manages those.
+const sshDir = site.HomeName + "/.ssh"
+
+// selectForSite selects all that the first of a user's sites may need, and notes what that is.
+func (e *Export) selectForSite(list []*site.Site) error {
+	s := list[0]
+	owners, err := ownership.Find(e.ctx, e.server.Root, list, "")
+	if err != nil {
+		return err
 	}
-	if len(e.Keys) > 0 {
+	choice := ownership.Choice{Unassigned: true}
+	if ownership.Live(e.server.Root, s).Has(sshDir) {
+		choice.Except = []string{sshDir}
+	}
+	e.selection = owners.Select(s, choice)
+	e.noteSelection()
+	e.note("left out, because it opens the whole account", accountLogins(s))
+	return nil
+}
+
+// accountLogins names the ways to log in that a site shares with the other sites of its user.
+func accountLogins(s *site.Site) (parts []string) {
+	if len(s.Keys) > 0 {
 		parts = append(parts, "the authorized SSH keys")
 	}
-	if e.Password != "" {
+	if s.Password != "" {
 		parts = append(parts, "the SFTP password")
 	}
-	e.noteExtra("shared with other sites", parts)
+	return parts
 }
 
 // partsOfFormerSites names what the archive has of sites that were split off or deleted.
@@ -168,12 +185,9 @@ func describeSites(ctx context.Context, server *local.Server, s *site.Site, whol
 	}
 	e.dumped = site.AllDatabases(list)
 	if selection == nil && !wholeUser && len(list) > 1 {
-		owners, err := ownership.Find(ctx, server.Root, list, "")
-		if err != nil {
+		if err := e.selectForSite(list); err != nil {
 			return nil, err
 		}
-		e.selection = owners.Select(s, ownership.Choice{Unassigned: true})
-		e.noteSelection()
 	}
 	if e.selection != nil {
 		e.keepOnly(s)
@@ -186,6 +200,9 @@ func describeSites(ctx context.Context, server *local.Server, s *site.Site, whol
 	}
 	e.Account = e.catalog.Of(s.User).Copy()
 	inventory.Strip(inventory.Export, e.Account)
+	if e.selection != nil {
+		e.Keys, e.Password = nil, ""
+	}
 	e.KeepDomains(func(string) bool { return false })
 	e.Sites = lists.Filter(e.Sites, func(described archive.Site) bool { return wholeUser || described.Domain == s.Domain })
 	if e.Sites == nil {

@@ -96,6 +96,10 @@ func (r *run) swaps(dir, aside string, tops []string, owners *ownership.Map) (li
 			fromArchive[name] = wanted
 		}
 	}
+	// The copy of one site of several has no SSH directory, and a live site keeps its logins.
+	if live.Has(sshDir) && (r.keepsOrigin || !staged.Has(sshDir)) {
+		fromArchive[sshDir] = false
+	}
 	for _, name := range slices.Sorted(maps.Keys(fromArchive)) {
 		outer, inherited := name, false
 		for found := false; !found && outer != "."; {

@@ -187,15 +187,9 @@ func (m *Split) checkLeftover(earlier *state.SiteRow) error {
 	return nil
 }
 
-// describe returns the export of the selection. It lacks the logins of the old account, which must never open the new
-// one, not even while the copy is provisional.
+// describe returns the export of the selection.
 func (m *Split) describe() (*Export, error) {
-	e, err := describeSites(m.ctx, m.server, m.site, false, m.selection)
-	if err != nil {
-		return nil, err
-	}
-	e.Keys, e.Password = nil, ""
-	return e, nil
+	return describeSites(m.ctx, m.server, m.site, false, m.selection)
 }
 
 // ownersAfterSplit returns the owners of all domains once a site belongs to another user.

@@ -47,11 +47,14 @@ func (w world) isNamedBySplit(s fact, seen sighting) bool {
 }
 
 // isNamedByClone reports whether the copy of a site gets a secret: the settings that the inventory gives to a clone, and
-// all files and rows except those of other sites.
+// all files and rows except those of other sites. One site of several gets none of the account's SSH and SFTP logins.
 func (w world) isNamedByClone(s fact, seen sighting) bool {
 	f := seen.where
+	isLogin := seen.place == inAuthorizedKey || seen.place == inPassword || host.Within(f.name, home(s.user)+"/home/.ssh")
 	switch {
 	case f.user != s.user || seen.place == inDatabaseLogin:
+		return false
+	case isLogin && len(w.parts(s.user, "sites")) > 1:
 		return false
 	case f.kind == ownFile || f.field == "rows":
 		return !slices.ContainsFunc(w.parts(s.user, "sites"), func(other fact) bool {

@@ -13,7 +13,8 @@ import (
 type Choice struct {
 	Paths      []string // without symbolic links on the way
 	Databases  []string
-	Unassigned bool // also everything that is shared or unassigned
+	Unassigned bool     // also everything that is shared or unassigned
+	Except     []string // directories that Unassigned does not apply to
 }
 
 // A Part is a path or a database of the user, and whether the copy gets it.
@@ -44,12 +45,13 @@ func (m *Map) Select(s *site.Site, choice Choice) *Selection {
 		taken:   map[string]bool{".": choice.Unassigned},
 		parents: map[string]bool{site.HomeName: true},
 	}
-	for _, name := range slices.Concat(slices.Collect(maps.Keys(m.paths)), m.unassigned) {
+	for _, name := range slices.Concat(slices.Collect(maps.Keys(m.paths)), m.unassigned, choice.Except) {
 		isLeft := m.Of(s, name) == Former
+		isExcepted := slices.ContainsFunc(choice.Except, func(dir string) bool { return Within(name, dir) })
 		isBelowChoice := slices.ContainsFunc(choice.Paths, func(dir string) bool {
 			return Within(name, dir) && (!isLeft || m.Of(s, dir) == Former)
 		})
-		selection.taken[name] = m.paths[name].goesWith(s, choice.Unassigned && !isLeft || isBelowChoice)
+		selection.taken[name] = m.paths[name].goesWith(s, choice.Unassigned && !isLeft && !isExcepted || isBelowChoice)
 	}
 	for _, name := range choice.Paths {
 		selection.taken[name] = true
