@@ -9,6 +9,7 @@ import (
 	"iwx/lib/ops/sites/appurl"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
@@ -29,7 +30,8 @@ var (
 	multisite  = input.Pattern(`(?im)^\s*define\(\s*['"]MULTISITE['"]\s*,\s*(true|1)`)
 )
 
-// adaptFiles adapts all text files of a clone. If one still leads to the original, the clone starts suspended.
+// adaptFiles adapts all text files of a clone. If one still leads to the original, the clone starts suspended. It
+// fails instead if that would take a live site offline.
 func (r *run) adaptFiles(original *site.Site, t *target, l logins) error {
 	defer r.server.AnnounceIfSlow("adapt the files of the copy")()
 	s, tree := &r.Sites[0], ownership.Tree{Site: original, Root: r.server.Root, Dir: r.staged(archive.FilesDir)}
@@ -91,6 +93,9 @@ func (r *run) adaptFiles(original *site.Site, t *target, l logins) error {
 	if s.Proxy != "" && !r.moving {
 		reasons = append(reasons, "it forwards requests to the original's application at "+s.Proxy)
 	}
+	if len(reasons) > 0 && r.keepsOrigin && !r.replacedSite.OwnSettings().Suspended {
+		return refuseToSuspend(s.Domain, original, lists.Unique(reasons))
+	}
 	if slices.Sort(changed); changed != nil {
 		r.result.Notes = append(r.result.Notes, "adapted to the copy: "+human.JoinAtMost(changed, 20))
 	}
@@ -103,6 +108,14 @@ func (r *run) adaptFiles(original *site.Site, t *target, l logins) error {
 		r.Skip("%s is suspended, which does not carry over to the copy; to suspend that too: iwx-site suspend %s", original.Domain, s.Domain)
 	}
 	return nil
+}
+
+// refuseToSuspend returns the error for a live site that would have to stay offline with the files of source.
+func refuseToSuspend(domain string, source *site.Site, reasons []string) error {
+	err := fault.New(fault.Failed, "site %s would go offline with the files of %s, so nothing is replaced: %s",
+		domain, source.Domain, strings.Join(reasons, "; "))
+	return fault.Hint(err, "correct that in %s\nor suspend the site first, and resume it once you have corrected its new files: iwx-site suspend %s",
+		source.Domain, domain)
 }
 
 // notePasswords warns of the files whose database passwords could not simply be replaced.

@@ -20,6 +20,7 @@ import (
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
+	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -36,6 +37,9 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 	}
 	e, err := describeSites(m.ctx, m.server, original, false, nil)
 	if err != nil {
+		return nil, err
+	}
+	if err := e.checkLinks(); err != nil {
 		return nil, err
 	}
 	left, err := e.partsOfFormerSites(original)
@@ -58,6 +62,17 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 		result.Items.Add("leave", "database", of.Name, reason(ownership.Foreign))
 	}
 	return result, nil
+}
+
+// checkLinks fails if the copy of one site of several would have a link that leads nowhere.
+func (e *Export) checkLinks() error {
+	if e.selection == nil || len(e.selection.Broken) == 0 {
+		return nil
+	}
+	link := e.selection.Broken[0]
+	return fault.Hint(fault.New(fault.Failed, "the copy would lack %s, which the link %s leads to", link.Target, link.Name),
+		"delete the link, or mark its target as shared by running this for each site that uses it: iwx-site edit DOMAIN --app-dir %s",
+		queue.Quote(link.Target))
 }
 
 // copyTo imports the export of one site as a new site with this domain.

@@ -224,6 +224,9 @@ func (m *Split) list() error {
 	if err != nil {
 		return err
 	}
+	if err := m.checkKeepsWorking(unadaptable); err != nil {
+		return err
+	}
 
 	m.Steps = slices.Concat(
 		leftoverSteps(m.leftover),
@@ -232,9 +235,9 @@ func (m *Split) list() error {
 		partSteps("database", m.selection.Databases, newNames),
 		m.handover.Steps,
 		stayingSteps(s),
-		suspensionSteps(s, m.User, unadaptable, m.selection),
+		suspensionSteps(s, m.User, unadaptable),
 		tieSteps(m.selection, roots, services),
-		lifecycle.References(m.others, s.Domain, wordsFor(s, m.selection)),
+		lifecycle.References(m.others, s.Domain, append(s.Names(), wordsFor(s, m.selection)...)),
 		copies)
 	slices.SortStableFunc(m.Steps, func(a, b plan.Step) int { return cmp.Compare(rank(a), rank(b)) })
 	return nil
@@ -359,9 +362,8 @@ func tieSteps(selection *ownership.Selection, roots, services map[string]string)
 	return steps
 }
 
-// wordsFor returns the names by which a command could refer to a site, its files or its databases.
-func wordsFor(s *site.Site, selection *ownership.Selection) []string {
-	words := s.Names()
+// wordsFor returns the names by which a command could refer to the files or the databases of a site.
+func wordsFor(s *site.Site, selection *ownership.Selection) (words []string) {
 	for _, part := range selection.Paths {
 		if part.Taken && part.Relation == ownership.Own {
 			words = append(words, strings.TrimPrefix(part.Name, site.HomeName+"/")) // Jobs start in the home.

@@ -5,11 +5,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
 	"iwx/lib/state"
+	"iwx/lib/sys/fault"
 )
 
 func TestOwnersAfterSplit(t *testing.T) {
@@ -61,6 +63,43 @@ func TestTieStepsNameAnOldCopyThatStaysOnline(t *testing.T) {
 	}
 }
 
+func TestSplitRefusesToBreakASite(t *testing.T) {
+	own := []ownership.Part{{Name: "sites/d", Relation: ownership.Own, Taken: true}}
+	shared := []ownership.Part{{Name: "common", Relation: ownership.Shared}}
+	links := []ownership.Link{{Name: "sites/d/data", Target: "home/my data"}}
+	for name, c := range map[string]struct {
+		selection   ownership.Selection
+		unadaptable []string
+		crontab     string
+		hint        string // "" if the site keeps working
+	}{
+		"complete":        {selection: ownership.Selection{Paths: own}, crontab: "@daily curl https://d.example/\n"},
+		"no files":        {crontab: "@daily true\n"},
+		"shared database": {selection: ownership.Selection{Databases: shared}, hint: "--with-database common"},
+		"shared path":     {selection: ownership.Selection{Paths: shared}, hint: "--with-path common"},
+		"link":            {selection: ownership.Selection{Broken: links}, hint: "--with-path 'home/my data'"},
+		"named path":      {selection: ownership.Selection{Missing: links}, hint: "--with-path 'home/my data'"},
+		"partial login":   {unadaptable: []string{"sites/d/config.php"}, hint: "home/database*.php"},
+		"shared job":      {selection: ownership.Selection{Paths: own}, crontab: "@daily php ../sites/d/cron.php\n", hint: "cron set --own"},
+	} {
+		s := &site.Site{Domain: "d.example"}
+		s.Crontab = c.crontab
+		split := &Split{site: s, selection: &c.selection}
+		err := split.checkKeepsWorking(c.unadaptable)
+		if (err != nil) != (c.hint != "") || !strings.Contains(fault.HintOf(err), c.hint) {
+			t.Errorf("%s: got %v with the hint %q, want %q", name, err, fault.HintOf(err), c.hint)
+		}
+		s.SetSuspended(true)
+		if err := split.checkKeepsWorking(c.unadaptable); err != nil {
+			t.Errorf("%s, suspended: %v", name, err)
+		}
+		s.SuspendedForSplit = true
+		if err := split.checkKeepsWorking(c.unadaptable); (err != nil) != (c.hint != "") {
+			t.Errorf("%s, after an interrupted split: got %v", name, err)
+		}
+	}
+}
+
 func TestSuspensionSteps(t *testing.T) {
 	for name, c := range map[string]struct {
 		own, forSplit, account bool
@@ -80,7 +119,7 @@ func TestSuspensionSteps(t *testing.T) {
 		s.SetSuspended(c.own)
 		s.SuspendedForSplit = c.forSplit
 		var got []string
-		for _, step := range suspensionSteps(s, "dora", c.unadaptable, &ownership.Selection{}) {
+		for _, step := range suspensionSteps(s, "dora", c.unadaptable) {
 			got = append(got, step.Action+" "+step.Kind)
 		}
 		if !slices.Equal(got, c.want) {

@@ -7,19 +7,74 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/ops/sites/lifecycle"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
+	"iwx/lib/queue"
 	"iwx/lib/site"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
 
-// This file works out whether a site will be online after a split.
+// This file works out whether a site will work after a split.
+
+// staysSuspended reports whether the administrator has suspended a site, so that a split does not bring it back online.
+func staysSuspended(s *site.Site) bool { return s.OwnSettings().Suspended && !s.SuspendedForSplit }
+
+// checkKeepsWorking fails if the split would break the site or its jobs, unless the site stays suspended anyway.
+// unadaptable is the result of findUnadaptable.
+func (m *Split) checkKeepsWorking(unadaptable []string) error {
+	s := m.site
+	if staysSuspended(s) {
+		return nil
+	}
+	refuse := func(reason, step string) error {
+		return fault.Hint(fault.New(fault.Failed, "site %s would stop working: %s", s.Domain, reason),
+			"%s\nor suspend the site first, and resume it once it works in the new account: iwx-site suspend %s", step, s.Domain)
+	}
+	if reasons, flags := leftBehind(m.selection); len(reasons) > 0 {
+		return refuse("these are not copied: "+human.JoinAtMost(reasons, 20), "to copy them, add "+strings.Join(flags, " "))
+	}
+	if len(unadaptable) > 0 {
+		return refuse("iwx cannot replace the old account's database, login or directory in "+human.JoinAtMost(unadaptable, 10),
+			"delete those that the site does not need, and have the others load their login from home/database*.php")
+	}
+	if jobs := lifecycle.JobsNaming(s.Crontab, wordsFor(s, m.selection)); len(jobs) > 0 {
+		return refuse("these jobs stay with account "+s.User+", and would act on its old files or databases: "+human.JoinAtMost(jobs, 10),
+			"move them from the shared crontab to the site's own: iwx-site cron set --own "+s.Domain+" FILE")
+	}
+	return nil
+}
+
+// leftBehind describes what a site uses and its selection lacks, and returns the flags that add it.
+func leftBehind(selection *ownership.Selection) (reasons, flags []string) {
+	add := func(flag, name, why string) {
+		reasons = append(reasons, name+" ("+why+")")
+		flags = lists.AppendNew(flags, flag+" "+queue.Quote(name))
+	}
+	for _, part := range selection.Databases {
+		if part.Relation == ownership.Shared && !part.Taken {
+			add("--with-database", part.Name, "a shared database")
+		}
+	}
+	for _, part := range selection.Paths {
+		if part.Relation == ownership.Shared && !part.Taken {
+			add("--with-path", part.Name, "shared with other sites")
+		}
+	}
+	for _, link := range selection.Broken {
+		add("--with-path", link.Target, link.Name+" links to it")
+	}
+	for _, named := range selection.Missing {
+		add("--with-path", named.Target, named.Name+" names it")
+	}
+	return reasons, flags
+}
 
 // suspensionSteps says whether a site comes back online in the account of user. unadaptable is the result of
 // findUnadaptable.
-func suspensionSteps(s *site.Site, user string, unadaptable []string, selection *ownership.Selection) (steps plan.Steps) {
-	missing := lists.Unique(lists.Map(slices.Concat(selection.Broken, selection.Missing), func(l ownership.Link) string { return l.Target }))
+func suspensionSteps(s *site.Site, user string, unadaptable []string) (steps plan.Steps) {
 	if s.AccountSuspended {
 		steps.Add("suspend", "user", user, "like account "+s.User+"; to lift that: iwx-account resume "+user)
 	}
@@ -27,11 +82,9 @@ func suspensionSteps(s *site.Site, user string, unadaptable []string, selection 
 	case len(unadaptable) > 0:
 		steps.Add("suspend", "site", s.Domain, "stays offline until you correct the old account's database, login or directory in "+
 			human.JoinAtMost(unadaptable, 10))
-	case s.OwnSettings().Suspended && !s.SuspendedForSplit:
+	case staysSuspended(s):
 		steps.Add("suspend", "site", s.Domain, "is suspended already, and stays so")
 	case s.AccountSuspended:
-	case len(missing) > 0:
-		steps.Add("resume", "site", s.Domain, "may not work without "+human.JoinAtMost(missing, 10))
 	default:
 		steps.Add("resume", "site", s.Domain, "is offline only while it is copied")
 	}

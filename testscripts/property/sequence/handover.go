@@ -92,6 +92,7 @@ type origin struct {
 
 func (r *run) split() {
 	s := r.siteAmong(2)
+	mustResume := r.prepareSplit(s)
 	r.takeSnapshot()
 	snapshot, _, _ := strings.Cut(must("iwx-backup list -H -o snapshot"), "\n")
 	before := r.now
@@ -121,8 +122,29 @@ func (r *run) split() {
 		r.checkLinks(s.user, moved.user, before.siteNames(s))
 		r.checkJobs(s.user, before.root(s))
 	}
+	if mustResume {
+		r.do("iwx-site resume %s", s.name)
+	}
 	r.splits[moved] = origin{s.user, snapshot, before.get(s, "data"), before.get(before.databaseOf(s), "data")}
 	r.plant(moved)
+}
+
+// prepareSplit does what a split asks for if the shared crontab has a job for the site: it removes the job, or suspends
+// the site. It reports whether it has suspended it.
+func (r *run) prepareSplit(s fact) (suspended bool) {
+	root := r.now.root(s) + "/"
+	if !strings.Contains(r.now.get(accountOf(s.user), "crontab"), root) || r.now.get(s, "suspended") != "" {
+		return false
+	}
+	r.prepare("! iwx-account split %s %s --yes", s.name, r.word())
+	suspended = r.roll("suspend", 2) == 0
+	if suspended {
+		r.prepare("iwx-site suspend %s", s.name)
+	} else {
+		r.prepare("iwx-site cron show %s | sed '\\|%s|d' >jobs; echo @yearly true >>jobs; iwx-site cron set %[1]s jobs", s.name, root)
+	}
+	r.look()
+	return suspended
 }
 
 // rollBackSplit returns a site to the time before its split. That names nothing which the split has not named.

@@ -172,7 +172,7 @@ func References(list []*site.Site, what string, words []string) (steps plan.Step
 	if len(list) == 0 {
 		return nil
 	}
-	pattern := regexp.MustCompile(`(?i)(^|[^\w.-])(www\.)?(` + lists.Join(words, "|", regexp.QuoteMeta) + `)($|[^\w.-])`)
+	pattern := wordPattern(words)
 	stays := "stays with account " + list[0].User
 	refers := stays + ", and still refers to " + what
 	for _, job := range jobsIn(list[0].Crontab) {
@@ -196,6 +196,24 @@ func References(list []*site.Site, what string, words []string) (steps plan.Step
 		}
 	}
 	return steps
+}
+
+// JobsNaming returns the jobs of a stored crontab that contain one of the words, each in quotes.
+func JobsNaming(crontab string, words []string) (jobs []string) {
+	if len(words) == 0 {
+		return nil
+	}
+	pattern := wordPattern(words)
+	for _, job := range jobsIn(crontab) {
+		if pattern.MatchString(job) {
+			jobs = append(jobs, strconv.Quote(job))
+		}
+	}
+	return jobs
+}
+
+func wordPattern(words []string) *regexp.Regexp {
+	return regexp.MustCompile(`(?i)(^|[^\w.-])(www\.)?(` + lists.Join(words, "|", regexp.QuoteMeta) + `)($|[^\w.-])`)
 }
 
 // jobsIn returns the jobs of a stored crontab, each as one line.

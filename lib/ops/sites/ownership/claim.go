@@ -181,7 +181,7 @@ func (v *view) search(ctx context.Context, settled *Map) error {
 			case e.Type() == fs.ModeSymlink && v.leaving:
 				v.links[name], _ = v.Resolve(name)
 			case e.Type() == fs.ModeSymlink:
-				v.follow(settled, name)
+				v.followLink(settled, name)
 			case e.Type().IsRegular() && !IsRecord(name):
 				text := ReadText(in, e.Name(), searchSize)
 				if e.Name() == ".htaccess" {
@@ -296,6 +296,15 @@ func (v *view) mention(file, target string) {
 	}
 	if IsContent(target) && !IsRecord(target) && v.Of(v.Site, target) != Own && v.Has(target) {
 		v.mentions[target] = file
+	}
+}
+
+// followLink is follow for a symbolic link. It notes one that leads into another site, which it cannot claim.
+func (v *view) followLink(settled *Map, name string) {
+	v.follow(settled, name)
+	target, _ := v.Resolve(name)
+	if target != "" && v.Has(target) && settled.isOfOthers(v.Site, target) {
+		v.links[name] = target
 	}
 }
 
