@@ -206,7 +206,7 @@ func (p *Plan) checkOrphans() error {
 	}
 	for _, domain := range p.Names(Delete, Site) {
 		s := p.Have.Site(domain)
-		if p.After.Database(s.Database) != nil {
+		if p.After.Database(s.Database) != nil && !p.spares(Database, s.Database) {
 			refuse("databases: %s would be dropped with site %s; list the databases without it, or keep the site", s.Database, domain)
 		}
 	}

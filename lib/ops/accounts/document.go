@@ -7,7 +7,9 @@ import (
 	"iwx/lib/archive/document"
 	"iwx/lib/archive/reconcile"
 	"iwx/lib/dns"
+	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
+	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
@@ -54,6 +56,9 @@ func (x *Executor) planDocument(a *plan.Account, catalog *Catalog, d *document.D
 		return a.At(field, err)
 	}
 	request := reconcile.Request{Op: reconcile.Apply, Have: have, Want: want, Delete: x.ConfirmDelete != nil}
+	if err := x.spareUsedDatabases(&request, a.Before); err != nil {
+		return a.At("databases", err)
+	}
 	draft, err := reconcile.Make(request)
 	if err != nil {
 		return a.At("", err)
@@ -73,6 +78,57 @@ func (x *Executor) planDocument(a *plan.Account, catalog *Catalog, d *document.D
 	}
 	a.Plan, err = x.finalPlan(draft)
 	return a.At("", err)
+}
+
+// spareUsedDatabases keeps a request from dropping the databases that the remaining sites use. before has the account's
+// present sites.
+func (x *Executor) spareUsedDatabases(r *reconcile.Request, before []*site.Site) error {
+	var endangered []string
+	for _, d := range r.Have.Databases {
+		owner := r.Have.SiteWith(d.Name)
+		if r.Want.Database(d.Name) == nil || owner != nil && r.Want.Site(owner.Domain) == nil {
+			endangered = append(endangered, d.Name)
+		}
+	}
+	if !r.Delete || len(endangered) == 0 || len(before) == 0 {
+		return nil
+	}
+	remaining, deleted := sitesAfter(r.Want, before)
+	dir := ownership.Live(x.Root, before[0]).Dir
+	owners, err := ownership.FindRecorded(x.ctx, x.Root, slices.Concat(remaining, deleted), dir, nil)
+	if err != nil {
+		return fault.Errorf("cannot tell which of them the sites use: %w", err)
+	}
+	spared := map[string]bool{}
+	for _, name := range endangered {
+		domains := owners.NeededBy(name, remaining)
+		spared[name] = len(domains) > 0
+		if spared[name] && r.Want.Database(name) == nil {
+			x.Warnf("user %s keeps database %s, because %s uses it", r.Have.User, name, domains[0])
+		}
+	}
+	r.Spares = func(kind, name string) bool { return kind == reconcile.Database && spared[name] }
+	return nil
+}
+
+// sitesAfter returns the sites of a description with their new settings, and the present sites that it lacks.
+func sitesAfter(want *archive.Account, before []*site.Site) (remaining, deleted []*site.Site) {
+	for _, described := range want.Sites {
+		s := site.Site{Domain: described.Domain, Account: before[0].Account, Additional: true}
+		for _, present := range before {
+			if present.Domain == s.Domain {
+				s = *present
+			}
+		}
+		s.SetSettings(described.Settings)
+		remaining = append(remaining, &s)
+	}
+	for _, s := range before {
+		if want.Site(s.Domain) == nil {
+			deleted = append(deleted, s)
+		}
+	}
+	return remaining, deleted
 }
 
 // checkWanted fails if a description has a zone or mail domain that exists outside the account, or if it describes a

@@ -21,7 +21,7 @@ type deleteVerb struct {
 // Run deletes the sites: first on the nodes, then here. If the run is cut short, the next one
 // finishes it.
 func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
-	options := lifecycle.DeleteOptions{Purge: v.Purge, Yes: v.Yes.Yes, DryRun: v.DryRun, Timeout: v.Timeout, KeepsUsed: true}
+	options := lifecycle.DeleteOptions{Purge: v.Purge, Yes: v.Yes.Yes, DryRun: v.DryRun, Timeout: v.Timeout}
 	deletion, err := lifecycle.PlanDeletion(c, server, v.Domains, options)
 	if err != nil {
 		return err

@@ -32,9 +32,6 @@ type DeleteOptions struct {
 	Yes     bool          // do not ask
 	DryRun  bool          // the plan will not be run, so it needs no lock
 	Timeout time.Duration // how long to wait for the nodes
-
-	// KeepsUsed keeps a site's database if another site uses it. Without it, the caller has planned the databases.
-	KeepsUsed bool
 }
 
 // A Deletion is the plan to take sites out of the cluster.
@@ -134,8 +131,8 @@ func (d *Deletion) planUser(ctx context.Context, going []*site.Site, chosen map[
 		}
 		isPresent := slices.ContainsFunc(d.rows, func(row state.SiteRow) bool { return row.Domain == s.Domain && !row.Deleted })
 		switch {
-		case !isNeeded(s, remaining, owners):
-		case d.options.KeepsUsed && isPresent:
+		case owners.NeededBy(s.Database, remaining) == nil:
+		case isPresent:
 			d.leaving = append(d.leaving, s.Domain)
 			keeping.Add("keep", "database", s.Database, "another site uses it too")
 			d.kept = append(d.kept, fmt.Sprintf("user %s keeps database %s, because another site uses it too", s.User, s.Database))

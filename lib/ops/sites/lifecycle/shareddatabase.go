@@ -9,20 +9,12 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/database/sqldump"
 	"iwx/lib/ops/sites"
-	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 )
 
 // This file keeps the database of a deleted site if another site uses it.
-
-// isNeeded reports whether one of the remaining sites uses the database of s.
-func isNeeded(s *site.Site, remaining []*site.Site, owners *ownership.Map) bool {
-	return slices.ContainsFunc(remaining, func(other *site.Site) bool {
-		return slices.Contains(database.Names(owners.Databases(other, ownership.Own, ownership.Shared)), s.Database)
-	})
-}
 
 // leaveDatabases makes each of d.leaving a database of its account. That is a change of its own, which is complete even
 // if the deletion does not follow.

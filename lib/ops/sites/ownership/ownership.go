@@ -275,6 +275,17 @@ func (m *Map) Databases(s *site.Site, r ...Relation) []*site.Database {
 	})
 }
 
+// NeededBy returns the domains of those sites that use a database, other than the site that it was created with. No
+// deletion drops a database as long as such a site remains.
+func (m *Map) NeededBy(database string, sites []*site.Site) (domains []string) {
+	for _, s := range sites {
+		if s.Database != database && slices.Contains(m.databases[database].domains, s.Domain) {
+			domains = append(domains, s.Domain)
+		}
+	}
+	return domains
+}
+
 // LeftBy returns the databases and the outermost paths that only a former site has used.
 func (m *Map) LeftBy(domain string) (databases, paths []string) {
 	isLeft := func(c claim) bool { return c.isFormer() && slices.Contains(c.domains, formerMark+domain) }

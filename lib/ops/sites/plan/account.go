@@ -59,6 +59,13 @@ func (a *Account) sourceOfFiles(s *site.Site) *site.Site {
 	return nil
 }
 
+// isOfDeletedSite reports whether a database is still that of a site which the plan deletes. It only passes to the
+// account with that deletion.
+func (a *Account) isOfDeletedSite(d site.Database) bool {
+	owner := a.Have.SiteWith(d.Name)
+	return owner != nil && a.After.Site(owner.Domain) == nil
+}
+
 // At puts the file and a field in front of each error, if the description is from a file. field may be "".
 func (a *Account) At(field string, err error) error {
 	if joined, is := err.(interface{ Unwrap() []error }); is {
@@ -146,6 +153,7 @@ func (p *Plan) describedSite(a *Account, described archive.Site) error {
 		s.User, row = a.After.User, nil
 	}
 	a.After.Configure(&s)
+	s.Databases = slices.DeleteFunc(s.Databases, a.isOfDeletedSite)
 	if had == nil && a.Op == reconcile.Import {
 		s.HoldJobs(len(others) == 0)
 	}
