@@ -73,7 +73,7 @@ const (
 	KindBackupMX     = "backup mx"     // the only backup MX is the manager itself
 	KindSmartHost    = "smart host"    // the smart host does not accept mail
 	KindRejectedMail = "rejected mail" // a provider rejects most of the cluster's mail
-	KindMailMove     = "mail move"     // a domain's mail should go elsewhere, but its MX record still leads here
+	KindMailMove     = "mail move"     // a domain's mail moves away or here, and waits for its MX record to change
 	KindMailRoute    = "mail route"    // a domain's public MX record disagrees with its route, or cannot be looked up
 )
 

@@ -100,7 +100,7 @@ type Directory struct {
 	SmartHost    *SmartHost          `json:"smart_host,omitempty"`
 
 	// Routes has the route of each domain whose mail should not come straight here. Only the manager has it. Domains and
-	// SendOnly say what the servers do at present, which differs while a domain IsLeaving.
+	// SendOnly say what the servers do at present, which differs while a domain IsLeaving or IsArriving.
 	Routes map[string]Route `json:"-"`
 
 	// FormerFilters has the FilterFrom that each leaving domain had before it became send-only. Only the manager has it.

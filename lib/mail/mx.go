@@ -40,6 +40,7 @@ type Routing struct {
 	Filtered bool
 	Moved    bool // It is send-only, and had addresses here before that.
 	Leaving  bool // It has moved, but its mail is delivered here at present.
+	Arriving bool // It was imported, and its MX record has not led here yet. Until then, it is served like a send-only one.
 
 	HasFilter   bool     // It is filtered, or was until it became send-only.
 	FilterHosts []string // the MX hosts of that filter; nil while they are unknown
@@ -51,8 +52,9 @@ type Routing struct {
 // former record for about that long, and a record that flaps causes only one alert.
 const SteadyAfter = time.Hour
 
-// Follow takes a fresh answer into account. It changes the route only for a domain that has moved: that gets its mail
-// here while the answer leads here or to its old filter. Without addresses it does not, since all mail would bounce.
+// Follow takes a fresh answer into account. A domain that has moved gets its mail here while the answer leads here or to
+// its old filter. Without addresses it does not, since all mail would bounce. An arriving domain gets its mail here for
+// good with the first answer that leads here.
 // lasting is as for Refusal.
 func (r *Routing) Follow(mx MX, hasAddresses bool, lasting time.Duration, now time.Time) {
 	if r.Last.Since.IsZero() || mx.Here != r.Last.Here || !mx.Here && !slices.Equal(mx.Hosts, r.Last.Hosts) {
@@ -66,6 +68,7 @@ func (r *Routing) Follow(mx MX, hasAddresses bool, lasting time.Duration, now ti
 		r.FilterHosts = mx.Hosts
 	}
 	r.Leaving = r.Moved && hasAddresses && r.Arrives()
+	r.Arriving = r.Arriving && !mx.Here
 }
 
 // IsFilter reports whether one of some hosts is the domain's present or former filter.
@@ -111,6 +114,9 @@ func (r *Routing) Disagreement() (detail, hint string) {
 		return detail + "but the domain is send-only, so its mail is deferred", hint
 	case r.SendOnly:
 		return "", ""
+	case r.Arriving:
+		return record + " still points to " + hosts + ", so mail from this cluster goes there",
+			"point it to " + Host(r.Domain) + "\nif that host is a filter that delivers here: " + add + " --filter-from RANGE"
 	case r.Filtered && r.Last.Here:
 		return "mail bypasses the filter: " + record + " points to this cluster (" + hosts + ")",
 			"name the filter: " + add + " --mx FILTER\nif it has no filter any more: " + add + " --local-mx"

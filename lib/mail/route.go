@@ -72,6 +72,11 @@ func (d *Directory) IsLeaving(domain string) bool {
 	return d.Routes[domain].SendOnly && slices.Contains(d.Domains, domain)
 }
 
+// IsArriving reports whether a domain has its mailboxes here, but its mail still follows its MX record to another server.
+func (d *Directory) IsArriving(domain string) bool {
+	return !d.Routes[domain].SendOnly && slices.Contains(d.SendOnly, domain)
+}
+
 // FilterRanges returns the networks that are trusted to name the original sender of a domain's mail.
 func (d *Directory) FilterRanges(domain string) []string {
 	if d.Routes[domain].SendOnly {

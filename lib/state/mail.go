@@ -225,6 +225,11 @@ func (t *tx) saveMail(c *SiteChange) error {
 			return err
 		}
 	}
+	for _, name := range c.ArrivingMail {
+		if err := t.exec(`UPDATE mail_domain SET move = 'arriving' WHERE name = ?`, name); err != nil {
+			return err
+		}
+	}
 	for i := range addresses {
 		if err := t.exec(`INSERT INTO mail_address (name, address) VALUES (?, ?)`, addresses[i].Name, jsonText{&addresses[i]}); err != nil {
 			return err
@@ -253,13 +258,14 @@ func (t *tx) putMailDomain(domain, key string, route mail.Route, derive bool) er
 		}
 	}
 	// A domain that becomes send-only keeps receiving mail until its MX record is seen to lead elsewhere, if
-	// it has any address to receive it.
+	// it has any address to receive it. An arriving one stops waiting once the administrator sets its route.
 	return t.exec(`INSERT INTO mail_domain (name, dkim, send_only, filter, derived) VALUES (?1, ?2, ?3, ?4, 1)
 		ON CONFLICT DO UPDATE SET dkim = iif(dkim = '', excluded.dkim, dkim), send_only = excluded.send_only,
 		filter = excluded.filter, derived = derived OR ?5 OR send_only <> excluded.send_only,
 		former_filter = CASE WHEN NOT excluded.send_only THEN NULL WHEN send_only THEN former_filter ELSE filter END,
 		filter_hosts = iif(excluded.send_only OR excluded.filter IS NOT NULL, filter_hosts, NULL),
-		move = CASE WHEN NOT excluded.send_only THEN NULL WHEN send_only THEN move
+		move = CASE WHEN move = 'arriving' AND NOT (?5 OR excluded.send_only OR excluded.filter IS NOT NULL) THEN move
+			WHEN NOT excluded.send_only THEN NULL WHEN send_only THEN move WHEN move = 'arriving' THEN 'done'
 			WHEN EXISTS (SELECT 1 FROM mail_address a WHERE a.name GLOB '*@' || ?1) THEN 'waiting' ELSE 'empty' END`,
 		domain, key, route.SendOnly, filterValue(route), derive)
 }

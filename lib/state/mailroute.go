@@ -8,7 +8,7 @@ import (
 )
 
 // receivesMail is the SQL condition for a mail domain whose mail is delivered here at present.
-const receivesMail = `(NOT send_only OR move IS 'waiting')`
+const receivesMail = `(NOT send_only AND move IS NOT 'arriving' OR move IS 'waiting')`
 
 // routeColumns selects what routeFields scans.
 const routeColumns = `send_only, filter IS NOT NULL, coalesce(nullif(filter, '[]'), 'null')`
@@ -41,10 +41,10 @@ func (t *tx) formerFilters() (map[string][]string, error) {
 
 // selectRouting selects what routingFields scans.
 const selectRouting = `SELECT name, send_only, filter IS NOT NULL, coalesce(move IN ('waiting', 'done'), 0), move IS 'waiting',
-	coalesce(filter, former_filter) IS NOT NULL, filter_hosts, mx FROM mail_domain `
+	move IS 'arriving', coalesce(filter, former_filter) IS NOT NULL, filter_hosts, mx FROM mail_domain `
 
 func routingFields(r *mail.Routing) []any {
-	return []any{&r.Domain, &r.SendOnly, &r.Filtered, &r.Moved, &r.Leaving, &r.HasFilter, asJSON(&r.FilterHosts), asJSON(&r.Last)}
+	return []any{&r.Domain, &r.SendOnly, &r.Filtered, &r.Moved, &r.Leaving, &r.Arriving, &r.HasFilter, asJSON(&r.FilterHosts), asJSON(&r.Last)}
 }
 
 // MailRoutings returns the routing of all mail domains, sorted.
@@ -60,9 +60,9 @@ func (s *Store) NotableMailRoutings(ctx context.Context) ([]mail.Routing, error)
 		OR instr(mx, iif(send_only, '"here":true', '"here":false')) OR instr(mx, '"doubt"') OR instr(mx, '"unsteady"') ORDER BY name`)
 }
 
-// ChangeMailRouting passes the routing of a domain to change, saves what that has done to Leaving, HasFilter, FilterHosts
-// and Last, and returns the result. change also learns whether a domain that has moved still has addresses. It returns nil
-// if there is no such domain. changed says that the mail has another revision now.
+// ChangeMailRouting passes the routing of a domain to change, saves what that has done to Leaving, Arriving, HasFilter,
+// FilterHosts and Last, and returns the result. change also learns whether a domain that has moved still has addresses. It
+// returns nil if there is no such domain. changed says that the mail has another revision now.
 func (s *Store) ChangeMailRouting(ctx context.Context, domain string, change func(r *mail.Routing, hasAddresses bool)) (r *mail.Routing, changed bool, err error) {
 	err = s.update(ctx, func(t *tx) (err error) {
 		r, err = first(all(t, routingFields, selectRouting+`WHERE name = ?`, domain))
@@ -84,7 +84,8 @@ func (s *Store) ChangeMailRouting(ctx context.Context, domain string, change fun
 			return err
 		}
 		// The revision also tells the daemon to look more often while mail is refused.
-		changed = r.Leaving != before.Leaving || r.HasFilter != before.HasFilter || r.Refuses() != before.Refuses()
+		changed = r.Leaving != before.Leaving || r.Arriving != before.Arriving || r.HasFilter != before.HasFilter ||
+			r.Refuses() != before.Refuses()
 		if !changed {
 			return nil
 		}
@@ -98,7 +99,8 @@ func (t *tx) putMailRouting(r *mail.Routing) error {
 	if len(r.FilterHosts) > 0 {
 		hosts = jsonText{r.FilterHosts}
 	}
-	return t.exec(`UPDATE mail_domain SET move = CASE WHEN ?2 THEN 'waiting' WHEN move = 'waiting' THEN 'done' ELSE move END,
+	return t.exec(`UPDATE mail_domain SET move = CASE WHEN ?2 THEN 'waiting' WHEN move = 'waiting' THEN 'done'
+			WHEN move = 'arriving' AND NOT ?6 THEN NULL ELSE move END,
 		former_filter = iif(?3, former_filter, NULL), filter_hosts = ?4, mx = ?5 WHERE name = ?1`,
-		r.Domain, r.Leaving, r.HasFilter, hosts, jsonText{r.Last})
+		r.Domain, r.Leaving, r.HasFilter, hosts, jsonText{r.Last}, r.Arriving)
 }

@@ -228,6 +228,7 @@ type SiteChange struct {
 	// What changes in an account besides its sites.
 	Zones            []dns.Zone
 	MailDomains      []mail.HostedDomain
+	ArrivingMail     []string       // the new MailDomains whose MX records lead elsewhere; see mail.Routing.Arriving
 	Addresses        []mail.Address // new ones
 	ChangedAddresses []mail.Address
 	DeletedMail      []string // addresses and mail domains

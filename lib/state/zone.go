@@ -139,7 +139,7 @@ func (s *Store) ZoneMailWhere(ctx context.Context, want func(name string) bool) 
 		fields := func(d *ZoneMail) []any {
 			return append([]any{&d.Name, &d.Key, &d.Copied, &d.Moved}, routeFields(&d.Route)...)
 		}
-		return all(t, fields, `SELECT name, dkim, derived IS NOT 1, move IS NOT NULL, `+routeColumns+`
+		return all(t, fields, `SELECT name, dkim, derived IS NOT 1, send_only AND move IS NOT NULL, `+routeColumns+`
 			FROM mail_domain WHERE name IN (SELECT value FROM json_each(?)) ORDER BY name`, jsonText{names})
 	})
 }

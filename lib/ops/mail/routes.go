@@ -25,7 +25,7 @@ func routeConditions(ctx context.Context, server *local.Server) []condition.Cond
 // judgeRoutes returns a warning for each domain whose mail is refused, and one note for each other kind of trouble. A
 // disagreement counts once it is as old as lasting.
 func judgeRoutes(routings []mail.Routing, lasting time.Duration, now time.Time) (list []condition.Condition) {
-	var leaving []string
+	var leaving, arriving []string
 	var differing, unanswered routeNote
 	for i := range routings {
 		r := &routings[i]
@@ -34,6 +34,8 @@ func judgeRoutes(routings []mail.Routing, lasting time.Duration, now time.Time) 
 		switch {
 		case r.Leaving:
 			leaving = append(leaving, r.Domain)
+		case r.Arriving:
+			arriving = append(arriving, r.Domain)
 		case r.Refusal(lasting, now):
 			list = append(list, refusedMail(r))
 		case detail != "" && wait.Since(r.Last.Since, now) >= lasting:
@@ -48,6 +50,10 @@ func judgeRoutes(routings []mail.Routing, lasting time.Duration, now time.Time) 
 	if leaving != nil {
 		list = append(list, condition.Condition{Kind: condition.KindMailMove, State: "waiting", Advice: true,
 			Detail: "delivered here until the public MX record changes: " + human.JoinAtMost(leaving, 20) + "; see iwx-mail check"})
+	}
+	if arriving != nil {
+		list = append(list, condition.Condition{Kind: condition.KindMailMove, State: "arriving", Advice: true,
+			Detail: "not delivered here until the public MX record leads here: " + human.JoinAtMost(arriving, 20) + "; see iwx-mail check"})
 	}
 	return slices.Concat(list, differing.conditions("differs"), unanswered.conditions("no answer"))
 }

@@ -248,6 +248,11 @@ func (r *run) plan(x *accounts.Executor) error {
 	if err := x.Add(a); err != nil {
 		return err
 	}
+	if r.op == reconcile.Import {
+		if err := r.followPublicDNS(); err != nil {
+			return err
+		}
+	}
 	r.list()
 	return nil
 }

@@ -54,6 +54,7 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 		return err
 	}
 	known, before := m.hasDomain(domain), m.directory.Routes[domain]
+	wasArriving := m.directory.IsArriving(domain)
 	finder := maildns.NewFinder(m.Server, change.Cluster, m.directory.Domains)
 	finder.Limit = 3 * time.Second // The daemon keeps asking.
 	change.Undelegated = change.Zone != nil && finder.IsServedElsewhere(c, change.Zone.Name, change.NameServers())
@@ -100,7 +101,7 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 		c.Hint(mailserver.InstallHint)
 	}
 	m.WarnIfDown("the nodes get the change when it runs")
-	if !route.Equal(before) {
+	if !route.Equal(before) || wasArriving {
 		reportRoute(c, domain, before, route)
 	}
 	if err := m.publishRecords(c, change, hosted, records.MX); err != nil {
@@ -143,7 +144,9 @@ func (v *domainListVerb) Run(c *cli.Context, m *mailboxes) error {
 	routes := m.directory.Routes
 	domains := slices.Sorted(slices.Values(slices.Concat(m.directory.Domains, m.directory.SendOnly)))
 	anySendOnly := slices.ContainsFunc(domains, func(d string) bool { return routes[d].SendOnly })
-	anyDetour := slices.ContainsFunc(domains, func(d string) bool { return routes[d].Filtered || m.directory.IsLeaving(d) })
+	anyDetour := slices.ContainsFunc(domains, func(d string) bool {
+		return routes[d].Filtered || m.directory.IsLeaving(d) || m.directory.IsArriving(d)
+	})
 	return cli.Table[string]{Singular: "domain", Plural: "domains", Empty: "no domains yet: iwx-mail domain add example.org", Columns: []cli.Column[string]{
 		{Name: "domain", Value: func(d string) any { return d }},
 		{Name: "accounts", Value: func(d string) any { return accounts[d] }},

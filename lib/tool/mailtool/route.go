@@ -153,6 +153,8 @@ func (m *mailboxes) routeName(domain string) string {
 	switch route := m.directory.Routes[domain]; {
 	case m.directory.IsLeaving(domain):
 		return "leaving"
+	case m.directory.IsArriving(domain):
+		return "arriving"
 	case route.SendOnly:
 		return "elsewhere"
 	case route.Filtered:

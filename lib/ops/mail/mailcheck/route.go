@@ -56,7 +56,7 @@ func (d *domainChecker) checkMX(addRecords string) {
 		detail, hint = answer.Missing, "iwx-mail domain add "+d.domain+" --mx FILTER"
 	case answer.MX == nil:
 		detail, hint = answer.Missing, addRecords
-	case d.routing.Leaving, route.Filtered && answer.MX.Here: // The mail still arrives.
+	case d.routing.Leaving, d.routing.Arriving, route.Filtered && answer.MX.Here: // The mail still arrives.
 		severity = condition.Warning
 	}
 	d.addDNSResult("MX", nil, severity, detail, hint)

@@ -19,7 +19,7 @@ import (
 // Times between the lookups of one domain. After a change, they grow from shortestPause to the one that applies.
 const (
 	usualPause    = time.Hour
-	movingPause   = time.Minute // while its mail is refused, and for settlesAfter once it has moved
+	movingPause   = time.Minute // while it is arriving or its mail is refused, and for settlesAfter once it has moved
 	leavingPause  = 10 * time.Second
 	shortestPause = 2 * time.Second
 
@@ -116,6 +116,9 @@ func (w *Watcher) load(ctx context.Context) error {
 		d := w.domains[r.Domain]
 		if d == nil {
 			d = &watched{Routing: r, due: due}
+			if r.Arriving && w.domains != nil { // The record often changes right after the import.
+				d.changed = now
+			}
 			if d.pause(now) < usualPause {
 				d.due = now.Add(shortestPause)
 			} else {
@@ -161,8 +164,8 @@ func (w *Watcher) lookUp(ctx context.Context, d *watched) error {
 	if err != nil {
 		return err
 	}
-	if r.Leaving != d.Leaving && r.Moved && d.Moved {
-		w.log.Info("a domain's mail follows its MX record", "domain", r.Domain, "mx", r.Last.Hosts, "delivered_here", r.Leaving)
+	if r.Leaving != d.Leaving && r.Moved && d.Moved || r.Arriving != d.Arriving {
+		w.log.Info("a domain's mail follows its MX record", "domain", r.Domain, "mx", r.Last.Hosts, "delivered_here", r.Leaving || !r.SendOnly)
 	}
 	d.update(*r, now)
 	d.due = now.Add(wait.Jitter(d.pause(now)))
@@ -203,7 +206,7 @@ func (d *watched) pause(now time.Time) time.Duration {
 	switch {
 	case d.Leaving:
 		longest = leavingPause
-	case d.Refuses(), d.Moved && wait.Since(d.Last.Since, now) < settlesAfter:
+	case d.Arriving, d.Refuses(), d.Moved && wait.Since(d.Last.Since, now) < settlesAfter:
 		longest = movingPause
 	}
 	if d.changed.IsZero() {
