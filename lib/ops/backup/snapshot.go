@@ -354,7 +354,8 @@ func (r *snapshotRun) programPaths(s *site.Site) (paths []string) {
 	for _, p := range s.Programs {
 		dir := cmp.Or(p.Directory, s.RelativeRoot())
 		for _, word := range append([]string{"."}, p.Command...) {
-			if word = expand.Replace(word); !path.IsAbs(word) {
+			word = expand.Replace(word)
+			if !path.IsAbs(word) {
 				word = dir + "/" + word
 			}
 			if name, _ := tree.Resolve(word); name != "" && tree.Has(name) {
