@@ -38,9 +38,9 @@ func privateTmp(env *testscript.Env) error {
 	}
 	env.Defer(func() { _ = unix.Unmount("/tmp", unix.MNT_DETACH) }) // testscript then removes its directory.
 
-	// The script's files, the tools, the source and Go's caches stay visible if they are below /tmp.
+	// The script's files, the tools, the source, Go's caches and MySQL stay visible if they are below /tmp.
 	keep := append(filepath.SplitList(os.Getenv("PATH")), env.WorkDir, source)
-	for _, name := range []string{"HOME", "XDG_CACHE_HOME", "GOCACHE", "GOMODCACHE", "GOPATH", "GOTMPDIR"} {
+	for _, name := range []string{"HOME", "XDG_CACHE_HOME", "GOCACHE", "GOMODCACHE", "GOPATH", "GOTMPDIR", "IWX_MYSQL"} {
 		keep = append(keep, os.Getenv(name))
 	}
 	for _, path := range keep {
