@@ -19,11 +19,12 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
+	"iwx/lib/sys/panics"
 )
 
 // This file is the manager's side of the replica's first copy. The standby loads each database in a session of its
 // own, so the copy must say whose SQL each part is. That cannot be read from a dump with stored programs, whose text
-// can imitate any other. So mariadb-dump writes only the tables, and each program is sent as one opaque statement.
+// can imitate any other. So the dump has only the tables, and each program is sent as one opaque statement.
 //
 // A standby of an earlier version ignores the labels, and runs the parts one after the other.
 
@@ -108,33 +109,32 @@ func createReplicaUser(ctx context.Context, here *local.Server) (password string
 
 // sendTables sends the tables of all databases, with placeholders for their views, and the position in the binary log.
 func sendTables(ctx context.Context, s *database.Server, out *json.Encoder, list []database.Schema, ignore []string) error {
-	cmd := s.AsAdmin(ctx, database.DumpProgram, slices.Concat(sqldump.Options(), ignore, []string{"--all-databases", "--master-data", "--gtid",
-		"--skip-routines", "--skip-triggers", "--skip-events", "--no-create-db", "--skip-add-locks"})...)
-	dump, err := cmd.StdoutPipe()
-	if err != nil {
-		return err
-	}
 	t := &tableSender{out: out, pending: map[string]bool{}}
 	t.buffer = bufio.NewWriterSize(t, 1<<16)
+	var names []string
 	for _, d := range list {
 		t.pending[d.Name] = true
+		names = append(names, d.Name)
 	}
-	var sendErr error // comes before the client's, which is then only a closed pipe
-	err = s.RunClient(ctx, cmd, func(io.Writer) error {
-		defer dump.Close()
-		_, err := sqldump.Scan(dump, func(st *sqldump.Statement) error {
-			sendErr = t.send(st)
-			return sendErr
-		})
+	dump, toDump := io.Pipe()
+	var position string
+	dumped := panics.Start(func() (err error) {
+		defer toDump.Close()
+		position, err = sqldump.WriteAllTables(ctx, s, toDump, names, ignore)
 		return err
 	})
-	if err = cmp.Or(sendErr, err, t.buffer.Flush()); err != nil {
+	_, scanErr := sqldump.Scan(dump, t.send)
+	dump.CloseWithError(scanErr)
+	if err := <-dumped; err != nil {
 		return err
 	}
-	if t.position == nil {
-		return fault.Errorf("%s did not report its position in the binary log", database.DumpProgram)
+	if scanErr != nil {
+		return scanErr
 	}
-	return out.Encode(part{SQL: t.position})
+	if err := t.buffer.Flush(); err != nil {
+		return err
+	}
+	return out.Encode(part{SQL: fmt.Appendf(nil, "SET GLOBAL gtid_slave_pos = %s;\n", database.QuoteText(position))})
 }
 
 // tableSender labels the statements of a dump of all databases.
@@ -143,7 +143,6 @@ type tableSender struct {
 	buffer   *bufio.Writer   // writes to the tableSender
 	pending  map[string]bool // by database: whether it is still to come
 	header   []byte          // the settings that each session begins with
-	position []byte
 	database string
 	done     bool // the dump has begun its second round, for the views
 }
@@ -151,9 +150,7 @@ type tableSender struct {
 func (t *tableSender) send(st *sqldump.Statement) error {
 	name, use := bytes.CutPrefix(st.Text, []byte("USE "))
 	switch {
-	case sqldump.HasPrefix(st.Text, "SET GLOBAL gtid_slave_pos="):
-		t.position = fmt.Appendf(nil, "SET GLOBAL gtid_slave_pos = '%s';\n", regexp.MustCompile(`\d[-,\d]*`).Find(st.Text))
-	case t.done || sqldump.HasPrefix(st.Text, "CHANGE MASTER "):
+	case t.done:
 	case use:
 		pending, listed := t.pending[sqldump.UnquoteName(name)]
 		if !listed {

@@ -167,7 +167,8 @@ func (r *Replica) Remark(ctx context.Context, p *Primary, now time.Time) (text, 
 	case rec.Rebuilds > 1 && wait.Since(rec.Began, now) < 24*time.Hour:
 		return fmt.Sprintf("the replica keeps breaking, and has been rebuilt %d times", rec.Rebuilds), "to see why, run on the standby: journalctl -u " + r.unit, true
 	case !rec.Exact:
-		return "it was copied from dumps, which round FLOAT values", "an exact copy needs mariadb-backup and the same release series of MariaDB on both servers; " + rebuildHint, false
+		return "it was copied from dumps, which lock no MyISAM tables, and up to version 0.2.3387 rounded FLOAT values",
+			"an exact copy needs mariadb-backup and the same release series of MariaDB on both servers; " + rebuildHint, false
 	}
 	return "", "", false
 }

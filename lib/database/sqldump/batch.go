@@ -112,15 +112,13 @@ func dumpBatch(ctx context.Context, s *database.Server, databases []*site.Databa
 	}
 	ctx, cancel := context.WithTimeout(ctx, database.ExecLimit)
 	defer cancel()
-	if !s.Mysql {
-		tables, err := describeTables(ctx, s, database.Names(databases)...)
-		if err != nil {
-			return databases
-		}
-		needsOwnRows := func(of *site.Database) bool { return slices.ContainsFunc(tables[of.Name], (*table).needsOwnRows) }
-		rest = lists.Filter(databases, needsOwnRows)
-		databases = slices.DeleteFunc(slices.Clone(databases), needsOwnRows)
+	tables, err := describeTables(ctx, s, database.Names(databases)...)
+	if err != nil {
+		return databases
 	}
+	needsOwnRows := func(of *site.Database) bool { return slices.ContainsFunc(tables[of.Name], (*table).needsOwnRows) }
+	rest = lists.Filter(databases, needsOwnRows)
+	databases = slices.DeleteFunc(slices.Clone(databases), needsOwnRows)
 	if len(databases) < 2 {
 		return append(rest, databases...)
 	}

@@ -59,14 +59,11 @@ func Write(ctx context.Context, s *database.Server, to io.Writer, name string, i
 
 // dumpScope writes a dump, and returns its position if those are being recorded.
 func dumpScope(ctx context.Context, s *database.Server, positions *recorder, to io.Writer, c scope) (Position, error) {
-	var tables []*table
-	if !s.Mysql {
-		all, err := describeTables(ctx, s, c.name)
-		if err != nil {
-			return Position{}, err
-		}
-		tables = lists.Filter(all[c.name], c.covers)
+	all, err := describeTables(ctx, s, c.name)
+	if err != nil {
+		return Position{}, err
 	}
+	tables := lists.Filter(all[c.name], c.covers)
 	args := append(c.options(), "--", c.name)
 	if !slices.ContainsFunc(tables, (*table).needsOwnRows) {
 		if c.only != "" {
@@ -88,7 +85,7 @@ func dumpScope(ctx context.Context, s *database.Server, positions *recorder, to 
 		return Position{}, err
 	}
 	r.definitions = definitions.Bytes()
-	err := watchStalls(ctx, s, to, s.Patience, c.name, r.copy)
+	err = watchStalls(ctx, s, to, s.Patience, c.name, r.copy)
 	return r.position, err
 }
 
@@ -147,34 +144,32 @@ func (r *rowCopier) lock(d *dialogue) error {
 		return err
 	}
 	locks := lists.Join(r.loose, ", ", func(t *table) string { return database.QuoteName(t.name) + " READ" })
-	if err := d.run(fmt.Sprintf("LOCK TABLES %s WAIT %.0f", locks, lockWait.Seconds())); err != nil {
+	if err := d.run(fmt.Sprintf("SET lock_wait_timeout = %.0f; LOCK TABLES %s", lockWait.Seconds(), locks)); err != nil {
 		return err
 	}
 	r.locker, r.lockEnds = d, time.After(lockTime)
 	return nil
 }
 
+// beginSnapshot starts a transaction that sees all tables as of one moment.
+const beginSnapshot = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; START TRANSACTION WITH CONSISTENT SNAPSHOT; " +
+	"SAVEPOINT start"
+
 // copyInTransaction writes the whole dump.
 func (r *rowCopier) copyInTransaction(d *dialogue) error {
-	if err := d.run("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; START TRANSACTION WITH CONSISTENT SNAPSHOT; SAVEPOINT start"); err != nil {
+	if err := d.run(beginSnapshot); err != nil {
 		return err
 	}
 	if err := r.readPosition(d); err != nil {
 		return err
 	}
-	var create []byte // the last statement, if it has created the next table
-	var done int64
-	_, err := Scan(bytes.NewReader(r.definitions), func(st *Statement) error {
-		if create == nil {
-			if st.creates && len(r.tables) > 0 && st.table == r.tables[0].name {
-				create = bytes.Clone(st.Text)
-			}
-			return nil
+	rest, err := r.copyTables(d, func(st *Statement) (*table, error) {
+		if !st.creates || len(r.tables) == 0 || st.table != r.tables[0].name {
+			return nil, nil
 		}
-		// This statement restores the character set, so the rows can follow.
-		err := r.copyTable(d, r.tables[0], r.definitions[done:st.end], create)
-		r.tables, create, done = r.tables[1:], nil, st.end
-		return err
+		next := r.tables[0]
+		r.tables = r.tables[1:]
+		return next, nil
 	})
 	if err != nil {
 		return err
@@ -188,8 +183,28 @@ func (r *rowCopier) copyInTransaction(d *dialogue) error {
 	if r.positions != nil {
 		r.position.At = r.server.Now()
 	}
-	_, _ = r.out.Write(r.definitions[done:]) // Flush has the error.
+	_, _ = r.out.Write(rest) // Flush has the error.
 	return r.out.Flush()
+}
+
+// copyTables writes the definitions up to the last table with rows, and returns the rest. tableOf returns the table that
+// a statement creates, if its rows are to follow.
+func (r *rowCopier) copyTables(d *dialogue, tableOf func(*Statement) (*table, error)) (rest []byte, err error) {
+	var created *table // by the last statement
+	var create []byte
+	var done int64
+	_, err = Scan(bytes.NewReader(r.definitions), func(st *Statement) (err error) {
+		if created == nil {
+			create = append(create[:0], st.Text...)
+			created, err = tableOf(st)
+			return err
+		}
+		// This statement restores the character set, so the rows can follow.
+		err = r.copyTable(d, created, r.definitions[done:st.end], create)
+		created, done = nil, st.end
+		return err
+	})
+	return r.definitions[done:], err
 }
 
 // readPosition notes where the transaction belongs in the binary logs, if positions are being recorded.
@@ -197,15 +212,26 @@ func (r *rowCopier) readPosition(d *dialogue) error {
 	if r.positions == nil {
 		return nil
 	}
-	return d.query("SHOW STATUS LIKE 'binlog_snapshot_%'", func(row []byte) (err error) {
+	log, offset, err := snapshotOffset(d)
+	if err != nil {
+		return err
+	}
+	r.position = Position{Log: log, Offset: offset, Origin: OriginOf(filepath.Join(r.positions.logs, log))}
+	return nil
+}
+
+// snapshotOffset returns the binary log and the offset in it at which the dialogue's transaction began.
+func snapshotOffset(d *dialogue) (log string, offset int64, err error) {
+	err = d.query("SHOW STATUS LIKE 'binlog_snapshot_%'", func(row []byte) (err error) {
 		switch name, value, _ := strings.Cut(string(row), "\t"); name {
 		case "Binlog_snapshot_file":
-			r.position.Log, r.position.Origin = value, OriginOf(filepath.Join(r.positions.logs, value))
+			log = value
 		case "Binlog_snapshot_position":
-			r.position.Offset, err = strconv.ParseInt(value, 10, 64)
+			offset, err = strconv.ParseInt(value, 10, 64)
 		}
 		return err
 	})
+	return log, offset, err
 }
 
 func (r *rowCopier) isLockOverdue() bool {

@@ -27,18 +27,26 @@ func exactDefinition(d *dialogue, t *table, create []byte) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		initial, err := exactDefault(d, t, c)
-		if err != nil {
-			return nil, err
-		}
 		options, rest, _ := bytes.Cut(after, []byte("\n"))
-		options = bytes.Replace(options, []byte(" DEFAULT "+c.initial), []byte(" DEFAULT "+initial), 1)
+		shown := []byte(" DEFAULT " + c.initial)
+		if d.mysql {
+			shown = []byte(" DEFAULT '" + c.initial + "'")
+		}
+		if bytes.Contains(options, shown) {
+			initial, err := exactDefault(d, t, c)
+			if err != nil {
+				return nil, err
+			}
+			if initial != "" {
+				options = bytes.Replace(options, shown, []byte(" DEFAULT "+initial), 1)
+			}
+		}
 		create = fmt.Appendf(nil, "%s%s%s%s\n%s", before, start, fullType, options, rest)
 	}
 	return create, nil
 }
 
-// exactType returns a column's type with its true labels. A variable of that type can show even those that no row has.
+// exactType returns a column's type with its true labels.
 func exactType(d *dialogue, t *table, c column) (string, error) {
 	if !c.hasHiddenLabels() {
 		return c.fullType, nil
@@ -52,9 +60,7 @@ func exactType(d *dialogue, t *table, c column) (string, error) {
 		if c.dataType == "set" {
 			number = 1 << i
 		}
-		block := fmt.Sprintf("BEGIN NOT ATOMIC DECLARE label TYPE OF %s.%s DEFAULT %d; SELECT HEX(label); END",
-			database.QuoteName(t.name), database.QuoteName(c.name), number)
-		digits, err := d.value("EXECUTE IMMEDIATE " + database.QuoteText(block))
+		digits, err := d.value(labelQuery(d, t, c, number))
 		if err != nil {
 			return "", err
 		}
@@ -63,17 +69,36 @@ func exactType(d *dialogue, t *table, c column) (string, error) {
 	return c.dataType + "(" + strings.Join(labels, ",") + ")", nil
 }
 
-// exactDefault returns a column's true default, as SQL.
+// labelQuery returns the SQL that prints a label in hexadecimal, even if no row has it. That takes a variable of the
+// column's type, or on MySQL a temporary table.
+func labelQuery(d *dialogue, t *table, c column, number uint64) string {
+	tableName, columnName := database.QuoteName(t.name), database.QuoteName(c.name)
+	if d.mysql {
+		return fmt.Sprintf("CREATE TEMPORARY TABLE `iwx.label` SELECT %s AS label FROM %s LIMIT 0; "+
+			"INSERT INTO `iwx.label` (label) VALUES (%d); SELECT HEX(label) FROM `iwx.label`; DROP TEMPORARY TABLE `iwx.label`",
+			columnName, tableName, number)
+	}
+	block := fmt.Sprintf("BEGIN NOT ATOMIC DECLARE label TYPE OF %s.%s DEFAULT %d; SELECT HEX(label); END",
+		tableName, columnName, number)
+	return "EXECUTE IMMEDIATE " + database.QuoteText(block)
+}
+
+// exactDefault returns a column's true default as SQL, or "" if the server shows no better one than in the definition.
 func exactDefault(d *dialogue, t *table, c column) (string, error) {
 	name := database.QuoteName(c.name)
 
 	// DEFAULT() needs a row, which the join provides even if the table is empty.
-	from := " FROM (SELECT 1) AS one LEFT JOIN (SELECT " + name + " FROM " + database.QuoteName(t.name) + " LIMIT 1) AS t ON FALSE"
+	from := " FROM (SELECT 1 AS `iwx.one`) AS one LEFT JOIN (SELECT " + name + " FROM " + database.QuoteName(t.name) + " LIMIT 1) AS t ON FALSE"
 	if c.hasHiddenDefault() {
 		return d.value("SELECT CONCAT('x''', HEX(DEFAULT(t." + name + ")), '''')" + from)
 	}
-	if _, err := strconv.ParseFloat(c.initial, 64); err == nil && c.isRounded() {
-		return d.value("SELECT DEFAULT(t." + name + ") + 0e0" + from)
+	if _, err := strconv.ParseFloat(c.initial, 64); err != nil || !c.isRounded() {
+		return "", nil
 	}
-	return c.initial, nil
+	selection := "SELECT DEFAULT(" + name + ") + 0e0"
+	initial, err := d.value(selection + from)
+	if initial == "NULL" { // For a column that is NOT NULL, MySQL needs a real row.
+		return d.value(selection + " FROM " + database.QuoteName(t.name) + " LIMIT 1")
+	}
+	return initial, err
 }

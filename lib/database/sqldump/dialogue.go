@@ -18,14 +18,17 @@ type dialogue struct {
 	from *bufio.Reader
 	end  string // the line that follows each result
 	line []byte
+
+	mysql bool // the server is MySQL
 }
 
 // errEnded means that the client has exited. converse replaces it with the client's own error.
 var errEnded = errors.New("the database client has exited")
 
 // dialogueSettings undo whatever the server's defaults would change about values, or about a long dump.
-const dialogueSettings = "SET character_set_results = binary, time_zone = '+00:00', sql_mode = '', max_statement_time = 0, " +
-	"sql_select_limit = 18446744073709551615, wait_timeout = 86400, net_write_timeout = 86400"
+const dialogueSettings = "SET character_set_results = binary, time_zone = '+00:00', sql_mode = '', " +
+	"sql_select_limit = 18446744073709551615, wait_timeout = 86400, net_write_timeout = 86400 " +
+	"/*M! , max_statement_time = 0 */ /*!80000 , max_execution_time = 0, information_schema_stats_expiry = 0 */"
 
 // converse calls talk with a dialogue in the database name.
 func converse(ctx context.Context, s *database.Server, name string, talk func(*dialogue) error) error {
@@ -39,7 +42,7 @@ func converse(ctx context.Context, s *database.Server, name string, talk func(*d
 	}
 	var failure error
 	err = s.RunClient(ctx, cmd, func(input io.Writer) error {
-		d := &dialogue{to: input, from: bufio.NewReaderSize(output, lineBuffer), end: rand.Text()}
+		d := &dialogue{to: input, from: bufio.NewReaderSize(output, lineBuffer), end: rand.Text(), mysql: s.Mysql}
 		err := d.run(dialogueSettings)
 		if err == nil {
 			err = talk(d)

@@ -24,7 +24,7 @@ type column struct {
 	dataType   string // such as enum
 	fullType   string // such as enum('a','b')
 	charset    string
-	initial    string // the default, as SQL
+	initial    string // the default, as SQL; MySQL omits its quotes
 	generation string // the expression that computes it
 }
 

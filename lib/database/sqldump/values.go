@@ -37,7 +37,7 @@ func (c column) selection() (string, notation) {
 		return name, asNumber
 	case c.charset == "latin1":
 		return "CONVERT(" + name + " USING utf8mb4)", asText
-	case strings.HasPrefix(c.charset, "utf8"), slices.Contains(dates, c.dataType):
+	case strings.HasPrefix(c.charset, "utf8"), c.dataType == "json", slices.Contains(dates, c.dataType):
 		return name, asText
 	}
 	return name, asBytes
