@@ -34,6 +34,26 @@ func (g Grantee) String() string {
 	return AccountName(g.User, g.Host)
 }
 
+// splitDefiner returns the parts of a definer as information_schema shows it. A role has no host.
+func splitDefiner(definer string) (user, host string) {
+	at := strings.LastIndexByte(definer, '@')
+	if at < 0 {
+		return definer, ""
+	}
+	return definer[:at], definer[at+1:]
+}
+
+func (g Grantee) isDefiner(definer string) bool {
+	user, host := splitDefiner(definer)
+	return g.User == user && g.Host == host
+}
+
+// HasDefiner reports whether the server has an account or a role, given as information_schema shows a definer.
+func (c *Content) HasDefiner(definer string) bool {
+	user, host := splitDefiner(definer)
+	return slices.Contains(c.Accounts[user], host)
+}
+
 // isBuiltIn reports whether every server has such an account of its own, or iwx has created it for its own work.
 func isBuiltIn(user, host string) bool {
 	if user == "" || user == "PUBLIC" || strings.HasPrefix(user, OwnPrefix) {
@@ -83,8 +103,9 @@ const backquoted = "`(?:[^`]|``)*`"
 
 var (
 	// grantScope matches a grant of privileges. Its groups are the database and the object, either of which may be *.
-	grantScope  = input.Pattern("^GRANT (?:[^`]|" + backquoted + `)*? ON [A-Z ]*(\*|` + backquoted + `)\.(\*|` + backquoted + ") TO ")
-	patternPart = input.Pattern(`(?s)\\?.`)
+	grantScope   = input.Pattern("^GRANT (?:[^`]|" + backquoted + `)*? ON [A-Z ]*(\*|` + backquoted + `)\.(\*|` + backquoted + ") TO ")
+	routineGrant = input.Pattern("^GRANT [^`]* ON (?:PROCEDURE|FUNCTION|PACKAGE|PACKAGE BODY) `")
+	patternPart  = input.Pattern(`(?s)\\?.`)
 )
 
 // isGrantOn reports whether a statement grants privileges on a database in particular, or on something in it.
@@ -122,8 +143,9 @@ func (g Grantee) hasRole(list []Grantee) bool {
 	})
 }
 
-// GranteesOf returns those of all that can use a database, without their privileges on other databases.
-func GranteesOf(name string, all []Grantee) []Grantee {
+// GranteesOf returns those of all that can use a database, without their privileges on other databases. The
+// definers of its views and stored programs, as user@host, are always among them.
+func GranteesOf(name string, all []Grantee, definers []string) []Grantee {
 	var roles, list []Grantee
 	onDatabase := func(grant string) bool { return isGrantOn(grant, name) }
 	for _, g := range all { // The grants of a role include those of the roles that it has.
@@ -132,10 +154,11 @@ func GranteesOf(name string, all []Grantee) []Grantee {
 		}
 	}
 	for _, g := range all {
-		g.Global = !slices.ContainsFunc(g.Grants, onDatabase) && !g.hasRole(roles)
+		isDefiner := slices.ContainsFunc(definers, g.isDefiner)
+		g.Global = !isDefiner && !slices.ContainsFunc(g.Grants, onDatabase) && !g.hasRole(roles)
 		g.Grants = slices.DeleteFunc(slices.Clone(g.Grants), func(grant string) bool { return !onDatabase(grant) && !isGeneral(grant) })
 		hasPrivileges := slices.ContainsFunc(g.Grants, func(grant string) bool { return !strings.HasPrefix(grant, "GRANT USAGE ON ") })
-		if hasPrivileges || g.Host == "" {
+		if hasPrivileges || isDefiner || g.Host == "" {
 			list = append(list, g)
 		}
 	}
@@ -153,15 +176,16 @@ func GranteesOf(name string, all []Grantee) []Grantee {
 
 // RestoreGrantees creates those of a database's accounts that the server lacks, and returns their names. An account that
 // exists is never replaced. It gets its privileges on the database back only if its login is still the same, since it
-// may otherwise be somebody else's. Whatever is not restored yields a warning.
-func (s *Server) RestoreGrantees(ctx context.Context, list []Grantee) (created, warnings []string, err error) {
+// may otherwise be somebody else's. Such an account yields a warning. failed has the statements for RunGrants to try again,
+// since a privilege on a view or routine cannot be granted before that exists.
+func (s *Server) RestoreGrantees(ctx context.Context, list []Grantee) (created, failed, warnings []string, err error) {
 	c, err := s.Read(ctx, "mysql")
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, nil, err
 	}
 	present, err := s.Grantees(ctx, c)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, nil, err
 	}
 	var creations, grants []string
 	for _, g := range list {
@@ -177,14 +201,46 @@ func (s *Server) RestoreGrantees(ctx context.Context, list []Grantee) (created, 
 			warnings = append(warnings, "the privileges of account "+g.String()+" were not restored, because its login has changed since the snapshot")
 		}
 	}
-	for _, statement := range slices.Concat(creations, grants) { // One can fail by itself, as for a table that is gone.
-		_, err := s.Query(ctx, "SET sql_mode = 'NO_AUTO_CREATE_USER'", statement)
+	for _, statement := range slices.Concat(creations, grants) {
+		if err := s.runGrant(ctx, statement); err != nil {
+			failed = append(failed, statement)
+		}
+	}
+	return created, failed, warnings, ctx.Err()
+}
+
+func (s *Server) runGrant(ctx context.Context, statement string) error {
+	_, err := s.Query(ctx, "SET sql_mode = 'NO_AUTO_CREATE_USER'", statement)
+	return err
+}
+
+// RunGrants runs statements about accounts. One can fail by itself, as for a table that is gone, which yields a warning.
+func (s *Server) RunGrants(ctx context.Context, statements []string) (warnings []string, err error) {
+	for _, statement := range statements {
+		err := s.runGrant(ctx, statement)
 		if ctx.Err() != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		if err != nil {
 			warnings = append(warnings, "an account or a privilege was not restored: "+err.Error())
 		}
 	}
-	return created, warnings, nil
+	return warnings, nil
+}
+
+// RoutineGrants returns the statements that grant the present privileges on the routines of a database. The server
+// revokes those when it drops a routine.
+func (s *Server) RoutineGrants(ctx context.Context, name string, c *Content) (grants []string, err error) {
+	all, err := s.Grantees(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	for _, g := range all {
+		for _, grant := range g.Grants {
+			if isGrantOn(grant, name) && routineGrant().MatchString(grant) {
+				grants = append(grants, grant)
+			}
+		}
+	}
+	return grants, nil
 }

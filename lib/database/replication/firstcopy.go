@@ -7,12 +7,10 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"regexp"
 	"slices"
-	"strings"
 
 	"iwx/lib/database"
 	"iwx/lib/database/sqldump"
@@ -185,59 +183,30 @@ func (t *tableSender) Write(data []byte) (int, error) {
 
 // programParts returns the parts that create all routines, triggers, events and views, except for the broken ones.
 func programParts(ctx context.Context, s *database.Server, list []database.Schema, broken map[string][]string) (parts []part, err error) {
-	rows, err := s.QueryWithin(ctx, database.ExecLimit,
-		"SELECT routine_schema, routine_type, routine_name, definer FROM information_schema.routines ORDER BY 1, 2",
-		"SELECT trigger_schema, 'TRIGGER', trigger_name, definer FROM information_schema.triggers ORDER BY 1, action_order",
-		"SELECT event_schema, 'EVENT', event_name, definer FROM information_schema.events ORDER BY 1",
-		"SELECT table_schema, 'VIEW', table_name, definer FROM information_schema.views ORDER BY 1")
+	programs, err := sqldump.ListPrograms(ctx, s, "")
 	if err != nil {
 		return nil, err
 	}
 	schemas := lists.ByKey(list, func(d database.Schema) string { return d.Name })
-	var programs [][]string
-	shows := []string{"SET character_set_results = binary, sql_mode = '', sql_quote_show_create = 1"}
-	for _, row := range rows {
-		f := database.Columns(row)
-		if schemas[f[0]].Collation == "" || f[1] == database.ViewKind && slices.Contains(broken[f[0]], f[2]) {
-			continue
-		}
-		show := "SHOW CREATE " + f[1] + " " + database.QuoteName(f[0]) + "." + database.QuoteName(f[2])
-		if strings.HasPrefix(f[1], "PACKAGE") {
-			show = "SET sql_mode = ORACLE; " + show + "; SET sql_mode = ''"
-		}
-		programs, shows = append(programs, f), append(shows, show)
-	}
-	if rows, err = s.QueryWithin(ctx, database.ExecLimit, shows...); err != nil || len(rows) != len(programs) {
-		return nil, cmp.Or(err, errors.New("cannot read the stored programs for the first copy"))
+	programs = slices.DeleteFunc(programs, func(p sqldump.Program) bool {
+		return schemas[p.Database].Collation == "" || p.Kind == database.ViewKind && slices.Contains(broken[p.Database], p.Name)
+	})
+	if err := sqldump.ReadDefinitions(ctx, s, programs); err != nil {
+		return nil, err
 	}
 	readable, err := readableDatabases(ctx, s)
-	for i, f := range programs {
-		p := part{label: label{Database: f[0], Definer: cmp.Or(f[3], "@"), Views: f[1] == database.ViewKind}}
-		if p.SQL = recreateProgram(database.Object{Kind: f[1], Name: f[2]}, f[0], schemas[f[0]].Collation, database.Columns(rows[i])); p.Views {
+	if err != nil {
+		return nil, err
+	}
+	for _, program := range programs {
+		p := part{label: label{Database: program.Database, Definer: cmp.Or(program.Definer, "@"), Views: program.Kind == database.ViewKind}}
+		p.SQL = program.Recreate(program.Database, schemas[program.Database].Collation)
+		if p.Views {
 			p.Readable = readable[p.Definer]
 		}
 		parts = append(parts, p)
 	}
-	return parts, err
-}
-
-// recreateProgram returns the SQL that creates a view or stored program in a database, from its row of SHOW CREATE.
-// The text is in hexadecimal, so that it can be nothing but one statement, with the definer that the server has recorded.
-func recreateProgram(o database.Object, name, collation string, row []string) []byte {
-	prepare, zone := "DO 0", "SYSTEM"
-	switch o.Kind {
-	case database.ViewKind:
-		prepare, row = o.Drop(), []string{row[0], "", row[1], row[2], row[3], collation}
-	case "EVENT":
-		zone, row = row[2], slices.Concat(row[:2], row[3:])
-	}
-	mode, text, clientCharset, connectionCollation, databaseCollation := row[1], row[2], row[3], row[4], row[5]
-	restore := "DO 0"
-	if databaseCollation != collation {
-		prepare, restore = sqldump.SetCollation+databaseCollation, sqldump.SetCollation+collation
-	}
-	return fmt.Appendf(nil, "USE %s;\n%s;\nSET time_zone = %s, sql_mode = '%s', character_set_client = '%s', collation_connection = '%s';\nEXECUTE IMMEDIATE X'%x';\nSET NAMES utf8mb4, sql_mode = '';\n%s;\n",
-		database.QuoteName(name), prepare, database.QuoteText(zone), mode, clientCharset, connectionCollation, text, restore)
+	return parts, nil
 }
 
 // readableDatabases returns the databases that each account may read, by user@host.

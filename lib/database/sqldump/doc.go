@@ -6,5 +6,6 @@
 //
 // A Restore first loads its dump into a staging database, and then swaps the tables, so a bad dump changes nothing.
 // Load does the same job for a dump from elsewhere, and adapts it to this server. Either way, the dump is a customer's
-// SQL, and runs in a database.Session with privileges on one database only.
+// SQL, and runs in a database.Session with privileges on one database only. The programs of a database that belongs
+// to no site come from a separate record instead, so that they can keep their definers.
 package sqldump

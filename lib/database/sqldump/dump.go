@@ -95,6 +95,13 @@ func dumpRecording(ctx context.Context, s *database.Server, of *site.Database, c
 	return left.views, err
 }
 
+// subject is a database that is being dumped.
+type subject struct {
+	name      string
+	collation string
+	definers  *database.Content // the accounts of the server if the dump is to record its programs, and otherwise nil
+}
+
 // omissions are the parts of a database that cannot be dumped.
 type omissions struct {
 	views, tables []string
@@ -109,7 +116,7 @@ func dumpTo(ctx context.Context, s *database.Server, file string, of *site.Datab
 	positions *recorder) (left omissions, err error) {
 	err = keepingReserve(ctx, s, file, func(ctx context.Context) error {
 		return s.Homes.PastQuota(of.Site, func() (err error) {
-			left, err = dumpReadable(ctx, s, file, of.Name, collation, positions)
+			left, err = dumpReadable(ctx, s, file, subject{name: of.Name, collation: collation}, positions)
 			return err
 		})
 	})
@@ -124,31 +131,31 @@ func keepingReserve(ctx context.Context, s *database.Server, file string, write 
 	return reserve.Guard(ctx, filepath.Dir(file), write)
 }
 
-// dumpReadable dumps the database name to a file. mariadb-dump stops at the first object that it cannot read, and with
+// dumpReadable dumps a database to a file. mariadb-dump stops at the first object that it cannot read, and with
 // --force would write half a table, so after a failure the objects are tried one by one. Views come first: they
 // break whenever a customer drops a table, and cost little to try.
-func dumpReadable(ctx context.Context, s *database.Server, file, name, collation string, positions *recorder) (left omissions, err error) {
+func dumpReadable(ctx context.Context, s *database.Server, file string, of subject, positions *recorder) (left omissions, err error) {
 	ctx, cancel := fault.WithTimeout(ctx, database.DumpLimit, s.String())
 	defer cancel()
-	if err = writeDespiteChanges(ctx, s, file, name, collation, &left, positions); !unreadable(err) {
+	if err = writeDespiteChanges(ctx, s, file, of, &left, positions); !unreadable(err) {
 		return left, err
 	}
-	list, err := s.Objects(ctx, name)
+	list, err := s.Objects(ctx, of.name)
 	if err != nil {
 		return left, err
 	}
-	if left.views, _, err = FindUnreadable(ctx, s, name, database.NamesOf(list, database.ViewKind)); err != nil {
+	if left.views, _, err = FindUnreadable(ctx, s, of.name, database.NamesOf(list, database.ViewKind)); err != nil {
 		return left, err
 	}
 	if left.views != nil {
-		if err = writeDespiteChanges(ctx, s, file, name, collation, &left, positions); !unreadable(err) {
+		if err = writeDespiteChanges(ctx, s, file, of, &left, positions); !unreadable(err) {
 			return left, err
 		}
 	}
-	if left.tables, left.cause, err = FindUnreadable(ctx, s, name, database.NamesOf(list, database.TableKind)); err != nil {
+	if left.tables, left.cause, err = FindUnreadable(ctx, s, of.name, database.NamesOf(list, database.TableKind)); err != nil {
 		return left, err
 	}
-	err = writeDespiteChanges(ctx, s, file, name, collation, &left, positions)
+	err = writeDespiteChanges(ctx, s, file, of, &left, positions)
 	return left, err
 }
 
@@ -169,11 +176,11 @@ var quotedName = input.Pattern(backquoted)
 // writeDespiteChanges is writeDump for a database whose application truncates or alters tables, which a transaction
 // cannot read afterwards. It starts over, and dumps a table by itself once that has happened twice. Locks would stop
 // the site for as long as the dump takes.
-func writeDespiteChanges(ctx context.Context, s *database.Server, file, name, collation string, left *omissions, positions *recorder) (err error) {
+func writeDespiteChanges(ctx context.Context, s *database.Server, file string, of subject, left *omissions, positions *recorder) (err error) {
 	const tries = 12
 	seen := map[string]bool{}
 	for range tries {
-		err = writeDump(ctx, s, file, name, collation, left, positions)
+		err = writeDump(ctx, s, file, of, left, positions)
 		table, changed := changedTable(err)
 		if !changed {
 			break
@@ -272,11 +279,12 @@ func preamble(collation string, left omissions) string {
 	return text
 }
 
-// writeDump dumps the database name to a file, except for left.
-func writeDump(ctx context.Context, s *database.Server, file, name, collation string, left *omissions, positions *recorder) error {
+// writeDump dumps a database to a file, except for left.
+func writeDump(ctx context.Context, s *database.Server, file string, of subject, left *omissions, positions *recorder) error {
+	name := of.name
 	out := openUpdate(file)
 	defer out.close()
-	if _, err := io.WriteString(out, preamble(collation, *left)); err != nil {
+	if _, err := io.WriteString(out, preamble(of.collation, *left)); err != nil {
 		return err
 	}
 	for _, table := range left.apart {
@@ -297,6 +305,11 @@ func writeDump(ctx context.Context, s *database.Server, file, name, collation st
 	}
 	if left.tables != nil {
 		if err := carryOver(out, file, name, left.tables); err != nil {
+			return err
+		}
+	}
+	if of.definers != nil {
+		if err := recordPrograms(ctx, s, out, file, of, *left); err != nil {
 			return err
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"io"
 	"os"
 	"regexp"
@@ -32,10 +33,11 @@ type Source struct {
 
 	mysql       bool // it was made on MySQL
 	notes       []string
-	Collation   string // of the database; dumps of earlier versions have none
-	longest     int    // statement, in bytes
-	programs    bool   // it has views or stored programs
-	disabled    bool   // it has an event that is disabled
+	recorded    []Program // see definers.go
+	Collation   string    // of the database; dumps of earlier versions have none
+	longest     int       // statement, in bytes
+	programs    bool      // it has views or stored programs
+	disabled    bool      // it has an event that is disabled
 	foreignKeys bool
 	sequences   bool     // a column's default comes from one
 	References  []string // the other databases that foreign keys lead to
@@ -63,7 +65,7 @@ func OpenSource(path, name string, only []string) (_ *Source, err error) {
 		d.only = only
 	}
 	var tables, sequences []string
-	d.notes, err = Scan(f, func(st *Statement) error {
+	scanned, err := scan(f, func(st *Statement) error {
 		if st.creates {
 			if tables = append(tables, st.table); !bytes.Contains(st.Text, []byte("\n) ENGINE=InnoDB")) {
 				d.Loose = append(d.Loose, st.table)
@@ -88,9 +90,13 @@ func OpenSource(path, name string, only []string) (_ *Source, err error) {
 		}
 		return nil
 	})
+	if err == nil && scanned.record != nil {
+		err = json.Unmarshal(scanned.record, &d.recorded)
+	}
 	if err != nil {
 		return nil, fault.Errorf("the dump of database %s is damaged: %w", name, err)
 	}
+	d.notes = scanned.notes
 	if d.Exact && d.notes == nil { // Its tables without transactions were locked.
 		d.Loose = sequences
 	}

@@ -34,13 +34,14 @@ type Restore struct {
 	Warnings []string // what was not restored
 	Created  []string // the accounts of an unmanaged database that were restored with it
 
-	name       string
-	of         *site.Database // nil for an unmanaged database
-	uid        uint32         // of the clients that load the dump
-	siblings   []string       // see database.Session
-	selector   string         // the arguments of iwx-backup restore for this database
-	keptBeside string         // the dump after which KeptDump is named
-	grantees   []database.Grantee
+	name        string
+	of          *site.Database // nil for an unmanaged database
+	uid         uint32         // of the clients that load the dump
+	siblings    []string       // see database.Session
+	selector    string         // the arguments of iwx-backup restore for this database
+	keptBeside  string         // the dump after which KeptDump is named
+	grantees    []database.Grantee
+	laterGrants []string // statements to run once the views and routines exist
 
 	server  *database.Server
 	content *database.Content
@@ -290,14 +291,11 @@ func (p *Restore) replace(ctx context.Context, owner *database.Session, staged [
 	if err != nil {
 		return p.rollBack(context.WithoutCancel(ctx), owner, !movable, err)
 	}
-	failed, err := LoadPrograms(ctx, owner, p.dump, false)
+	failed, err := p.loadLivePrograms(ctx, owner, p.dump)
 	if err != nil {
 		return p.halfRestored(err)
 	}
 	p.warnOf(failed)
-	if err := p.restoreGrantees(ctx); err != nil {
-		return p.halfRestored(err)
-	}
 	finish := []string{"ALTER DATABASE " + database.QuoteName(live) + CharacterSet(p.collation()), database.DropDatabase(database.BusyName(live))}
 	if p.KeptIn != "" {
 		finish = append(p.grantToOwner(copyPrivileges, p.KeptIn), finish...)
@@ -434,7 +432,7 @@ func (p *Restore) rollBack(ctx context.Context, owner *database.Session, tables 
 	}
 	var failed []*database.SQLError
 	if err == nil {
-		failed, err = LoadPrograms(ctx, owner, kept, false)
+		failed, err = p.loadLivePrograms(ctx, owner, kept)
 	}
 	if err == nil { // a trigger that was not dropped yet still exists
 		err = firstFault(slices.DeleteFunc(failed, func(e *database.SQLError) bool { return e.Number == "1359" }))

@@ -61,17 +61,27 @@ type scanner struct {
 	delimiter string
 	current   Statement
 	notes     []string
-	offset    int64 // of the next line
-	completed bool  // the last line so far is the trailer
+	record    []byte // of the programs, if no statement has followed it
+	offset    int64  // of the next line
+	completed bool   // the last line so far is the trailer
 }
 
 // Scan calls use for each statement of a dump, and returns the dump's notes. It fails if the dump does not end as
 // mariadb-dump ends one.
 func Scan(dump io.Reader, use func(*Statement) error) (notes []string, err error) {
-	s := &scanner{in: bufio.NewReaderSize(dump, 1<<16), delimiter: ";"}
+	s, err := scan(dump, use)
+	if err != nil {
+		return nil, err
+	}
+	return s.notes, nil
+}
+
+// scan is Scan, and returns the scanner at the end of the dump.
+func scan(dump io.Reader, use func(*Statement) error) (s *scanner, err error) {
+	s = &scanner{in: bufio.NewReaderSize(dump, 1<<16), delimiter: ";"}
 	for {
 		if err = s.next(); errors.Is(err, io.EOF) && s.completed {
-			return s.notes, nil
+			return s, nil
 		}
 		if errors.Is(err, io.EOF) {
 			return nil, fault.New(fault.Failed, "it is truncated or is not a dump: its last line is not %q", trailer)
@@ -116,10 +126,13 @@ func (s *scanner) next() (err error) {
 			s.delimiter = string(delimiter)
 		} else if note, ok := bytes.CutPrefix(line, []byte(notePrefix)); ok {
 			s.notes = append(s.notes, string(note))
+		} else if record, ok := bytes.CutPrefix(line, []byte(recordPrefix)); ok {
+			s.record = bytes.Clone(record)
 		} else { // the two comments enable the client's sandbox mode
 			between = len(line) == 0 || HasPrefix(line, "--", `/*M!999999\-`, `/*!999999\-`)
 		}
 	}
+	s.record = nil // It was part of a program's text.
 
 	// The body of a stored program is the customer's own text, with any quoting rules and any delimiters in it, so
 	// its end is recognized by the line that follows. All other statements were written by the server.

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/reserve"
 )
@@ -66,8 +67,12 @@ func noRoom(file string) error {
 // dumpGuarded dumps a database to a file, and stops before the disk is full. A small disk can fill up faster than the
 // guard looks.
 func dumpGuarded(ctx context.Context, s *database.Server, file, name string, c *database.Content) (left omissions, err error) {
+	of := subject{name: name, collation: c.Collations[name]}
+	if !s.Mysql {
+		of.definers = c
+	}
 	err = reserve.Guard(ctx, filepath.Dir(file), func(ctx context.Context) (err error) {
-		left, err = dumpReadable(ctx, s, file, name, c.Collations[name], nil)
+		left, err = dumpReadable(ctx, s, file, of, nil)
 		return err
 	})
 	if errors.Is(err, syscall.ENOSPC) {
@@ -81,7 +86,7 @@ type Unmanaged struct {
 	Name     string
 	Grantees []database.Grantee // restored only if the database was lost
 	Siblings []string           // the other unmanaged databases, to which it may have foreign keys
-	KeepIn   string             // the directory for the dump of what is replaced
+	KeepIn   string             // the directory for the dump of what is replaced; only iwx puts files there
 }
 
 // PlanUnmanaged is PlanRestore for an unmanaged database. Its dump may have an application's SQL, so it is loaded without
@@ -94,8 +99,22 @@ func PlanUnmanaged(ctx context.Context, s *database.Server, u Unmanaged, r Reque
 	if err := p.plan(ctx, r); err != nil {
 		return nil, err
 	}
-	if p.dump.programs {
+	if p.Target != u.Name || !host.Within(r.Dump, u.KeepIn) { // Definers have no privileges on a copy, and other files can name anyone.
+		p.dump.recorded = nil
+	}
+	if p.dump.programs && p.dump.recorded == nil {
 		p.Warnings = append(p.Warnings, "the views and stored programs in "+p.Target+" now run as an account that has privileges only on that database")
+	}
+	if p.Target != u.Name || !p.content.Has(u.Name) {
+		return p, nil
+	}
+	err := p.checkDefiners()
+	if err == nil && p.dump.only == nil {
+		p.laterGrants, err = s.RoutineGrants(ctx, u.Name, p.content)
+	}
+	if err != nil {
+		p.Close()
+		return nil, err
 	}
 	return p, nil
 }
@@ -118,8 +137,8 @@ func (p *Restore) restoreGrantees(ctx context.Context) error {
 	if len(p.grantees) == 0 || p.content.Has(p.name) {
 		return nil
 	}
-	created, warnings, err := p.server.RestoreGrantees(ctx, p.grantees)
-	p.Created = created
+	created, failed, warnings, err := p.server.RestoreGrantees(ctx, p.grantees)
+	p.Created, p.laterGrants = created, failed
 	p.Warnings = append(p.Warnings, warnings...)
 	return err
 }

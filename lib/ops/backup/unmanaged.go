@@ -166,7 +166,12 @@ func (r *snapshotRun) dumpListed(dir string, previous snapshot.Databases) ([]sna
 		}
 	}
 	for _, name := range names {
-		d := snapshot.Database{Name: name, HasTables: content.HasTables[name], Instance: instance, Grantees: database.GranteesOf(name, grantees)}
+		definers, err := definersIn(r.ctx, server, name)
+		if err != nil {
+			return nil, err
+		}
+		d := snapshot.Database{Name: name, HasTables: content.HasTables[name], Instance: instance}
+		d.Grantees = database.GranteesOf(name, grantees, definers)
 		brokenViews, err := sqldump.DumpUnmanaged(r.ctx, server, name, dir, content)
 		if r.ctx.Err() != nil {
 			return nil, err
@@ -176,6 +181,15 @@ func (r *snapshotRun) dumpListed(dir string, previous snapshot.Databases) ([]sna
 		list = append(list, d)
 	}
 	return list, nil
+}
+
+// definersIn returns the definers of the views and stored programs in a database.
+func definersIn(ctx context.Context, server *database.Server, name string) (definers []string, err error) {
+	programs, err := sqldump.ListPrograms(ctx, server, name)
+	for _, p := range programs {
+		definers = append(definers, p.Definer)
+	}
+	return definers, err
 }
 
 // isMissing reports whether the server lacks a database or its tables, or has only restored a part of it.

@@ -206,7 +206,11 @@ func (v *Restore) check() error {
 	case v.MailDomain != "" && (isDatabase || isMail || v.All || v.Replace || v.Account || v.Domain+v.Path+v.To+v.Folder != ""):
 		return usage("--mail-domain can only be combined with --at, --user and --dry-run", "iwx-backup restore --mail-domain DOMAIN")
 	case v.MailDomain != "":
-	case v.isUnmanaged() && (isMail || v.All || v.Account || v.Until+v.Path+v.To+v.User+v.Folder != "" || v.Dump != "" && v.At != ""):
+	case v.isUnmanaged() && v.Until != "":
+		return usage("--until only works for the database of a site; others can only be restored from a snapshot",
+			"for the last snapshot before that time: iwx-backup restore"+flagText("database-name", v.DatabaseName)+flagText("at", v.Until)+
+				"\nif the database belongs to a site, name the site too")
+	case v.isUnmanaged() && (isMail || v.All || v.Account || v.Path+v.To+v.User+v.Folder != "" || v.Dump != "" && v.At != ""):
 		return usage("without a site, --database-name can only be combined with --at or --dump, --table, --replace and --dry-run", "iwx-backup restore --database-name NAME")
 	case v.isUnmanaged():
 	case isDatabase && (v.Domain == "" || v.Path != "" || v.To != ""):

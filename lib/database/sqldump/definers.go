@@ -1,0 +1,147 @@
+package sqldump
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+
+	"iwx/lib/database"
+	"iwx/lib/sys/fault"
+)
+
+// This file lets the views and stored programs of an unmanaged database keep their definers. Its dump ends with a record
+// of them, which comes after all text that an application has written; see program.go.
+
+// recordPrefix begins the comment with that record, as JSON.
+const recordPrefix = "-- iwx programs: "
+
+// recordPrograms appends the record to a dump, unless there are no programs. file is the previous dump.
+func recordPrograms(ctx context.Context, s *database.Server, to io.Writer, file string, of subject, left omissions) error {
+	list, err := ListPrograms(ctx, s, of.name)
+	if err != nil {
+		return err
+	}
+	list = slices.DeleteFunc(list, func(p Program) bool {
+		return slices.Contains(left.tables, p.Table) || p.Kind == database.ViewKind && slices.Contains(left.views, p.Name)
+	})
+	if len(list) > 0 {
+		if err := ReadDefinitions(ctx, s, list); err != nil {
+			return err
+		}
+	}
+	for i, p := range list {
+		list[i].Orphaned = !of.definers.HasDefiner(p.Definer)
+	}
+	list = append(list, earlierTriggers(file, of.name, left.tables)...)
+	if len(list) == 0 {
+		return nil
+	}
+	record, err := json.Marshal(list)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(to, "%s%s\n%s\n", recordPrefix, record, trailer)
+	return err
+}
+
+// earlierTriggers returns the triggers that the previous dump has for some tables; see carryOver.
+func earlierTriggers(previous, name string, tables []string) []Program {
+	if len(tables) == 0 {
+		return nil
+	}
+	d, err := OpenSource(previous, name, nil)
+	if err != nil {
+		return nil // There is no good copy to lose.
+	}
+	defer d.Close()
+	d.only = tables
+	return d.wantedPrograms()
+}
+
+// wantedPrograms returns the recorded programs that belong to what is to be loaded.
+func (d *Source) wantedPrograms() (list []Program) {
+	for _, p := range d.recorded {
+		if d.only == nil || slices.Contains(d.only, p.Table) {
+			list = append(list, p)
+		}
+	}
+	return list
+}
+
+// checkDefiners fails if a rollback would bring back a program whose definer has been dropped since, and that could
+// therefore not run.
+func (p *Restore) checkDefiners() error {
+	for _, program := range p.dump.wantedPrograms() {
+		if program.Orphaned || p.content.HasDefiner(program.Definer) {
+			continue
+		}
+		err := fault.New(fault.Failed, "%s in database %s runs as %s, which no longer exists", program.Name, p.name, program.Definer)
+		return fault.Hint(err, "create that account again with its privileges, or omit --replace to get a copy")
+	}
+	return nil
+}
+
+// loadLivePrograms is LoadPrograms for the database itself, as opposed to a copy.
+func (p *Restore) loadLivePrograms(ctx context.Context, owner *database.Session, d *Source) (failed []*database.SQLError, err error) {
+	if err := p.restoreGrantees(ctx); err != nil { // A view cannot be read until its definer exists.
+		return nil, err
+	}
+	if p.of == nil && d.recorded != nil {
+		failed, err = p.createRecorded(ctx, d)
+	} else {
+		failed, err = LoadPrograms(ctx, owner, d, false)
+	}
+	if err != nil {
+		return nil, err
+	}
+	warnings, err := p.server.RunGrants(ctx, p.laterGrants)
+	p.Warnings = append(p.Warnings, warnings...)
+	return failed, err
+}
+
+// createRecorded creates the recorded programs of a dump, and returns the errors of those that it could not create. Its
+// account may name any definer and read any database, so nothing else must run under it.
+func (p *Restore) createRecorded(ctx context.Context, d *Source) ([]*database.SQLError, error) {
+	s := p.server
+	collation := d.Collation
+	if d.only != nil {
+		collation = p.collation()
+	}
+	creator, create := s.NewLoader(database.OwnPrefix+p.name, p.name, p.uid)
+	defer func() { _ = s.Exec(context.WithoutCancel(ctx), creator.Retire(false)...) }() // Nobody knows its password anyway.
+	create = append(create, creator.ForAccounts("GRANT SET USER, SELECT, EXECUTE ON *.* TO %s")...)
+	create = append(create, "ALTER DATABASE "+database.QuoteName(p.name)+CharacterSet(collation))
+	if err := s.Exec(ctx, create...); err != nil {
+		return nil, err
+	}
+
+	// A view may read another that comes later, so those that fail are tried again as long as that helps.
+	for pending := d.wantedPrograms(); ; {
+		left, failed, err := createPrograms(ctx, creator, pending, collation)
+		if err != nil || len(left) == len(pending) {
+			return failed, err
+		}
+		pending = left
+	}
+}
+
+// createPrograms tries to create each program, and returns those that have failed with their errors.
+func createPrograms(ctx context.Context, creator *database.Session, list []Program, collation string) (
+	left []Program, failed []*database.SQLError, err error) {
+	for _, program := range list {
+		refusals, err := creator.RunAll(ctx, func(to io.Writer) error {
+			_, err := to.Write(program.Recreate(creator.Database, collation))
+			return err
+		})
+		if err != nil {
+			return nil, nil, err
+		}
+		if len(refusals) > 0 {
+			left = append(left, program)
+			failed = append(failed, &database.SQLError{Number: refusals[0].Number, Text: program.Name + ": " + refusals[0].Text})
+		}
+	}
+	return left, failed, nil
+}
