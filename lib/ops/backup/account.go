@@ -25,7 +25,7 @@ func (r *Recovery) keepExcluded(s *site.Site, aside string, from snapshot.Snapsh
 		if !isCache && (!from.Excluded(name) || r.exists(s.Dir, name)) {
 			return nil
 		}
-		if r.homes.Exchange(s, aside, []string{name}) == nil { // Its directory may be gone.
+		if r.exchange(s, aside, []string{name}) == nil { // Its directory may be gone.
 			names = append(names, name)
 		}
 		return fs.SkipDir

@@ -50,6 +50,7 @@ type Recovery struct {
 	replaced   []*site.Database     // the live databases that were restored
 	history    history              // nil before readHistory
 	exchanged  map[uint32]bool      // see Exchanged
+	undo       []string             // for each replacement, the command that undoes it
 }
 
 // New returns a Recovery, which does not connect to the repository until it needs a snapshot.

@@ -182,6 +182,9 @@ func (r *Recovery) loadDatabase(of *site.Database, request sqldump.Request) erro
 		return nil
 	}
 	r.replaced = append(r.replaced, of)
+	if restore.KeptDump != "" {
+		r.rememberDump(of, restore.KeptDump, request.Tables)
+	}
 	return r.refreshLogin(of)
 }
 

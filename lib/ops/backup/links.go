@@ -232,7 +232,7 @@ func (r *Recovery) restoreBehind(s *site.Site, target, rest, to string, replace 
 			return r.noteRestored(r.onDisk(around.Dir, aside, name), found, err)
 		}
 		r.exchanged[s.UID] = true
-		if err := r.homes.Exchange(&around, aside, []string{name}); err != nil {
+		if err := r.exchange(&around, aside, []string{name}); err != nil {
 			return err
 		}
 		r.keepExcluded(&around, aside, found.Snapshot)

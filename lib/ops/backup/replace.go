@@ -338,7 +338,7 @@ func (r *Recovery) swapIn(from ownership.Tree, found snapshot.Copy, sc scope) er
 	aside := r.freeName(s, replacedPrefix, r.Now())
 	if err = r.putBack(from.Dir, s, aside); err == nil {
 		r.exchanged[s.UID] = true
-		err = cmp.Or(r.homes.Exchange(s, aside, names), w.restoreModes())
+		err = cmp.Or(r.exchange(s, aside, names), w.restoreModes())
 	}
 	if err != nil {
 		return fault.Hint(err, "no files were lost; run the command again to complete the rollback")

@@ -136,7 +136,7 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 			return err
 		}
 	}
-	defer v.watchAnswers(c, server, s)()
+	defer v.watchAnswers(c, server, r, s)()
 	switch s = r.Resolved(s); {
 	case v.Until != "":
 		var until time.Time
@@ -162,16 +162,16 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 
 // watchAnswers asks the web server about the sites of the user of s, if the restore can change them. It returns the function
 // that asks again, and warns of what has been opened or broken.
-func (v *Restore) watchAnswers(c *cli.Context, server *local.Server, s *site.Site) (compare func()) {
+func (v *Restore) watchAnswers(c *cli.Context, server *local.Server, r *backup.Recovery, s *site.Site) (compare func()) {
 	if v.DryRun || v.To != "" || !v.Replace && v.Path == "" {
 		return func() {}
 	}
 	list, _ := sites.OfUser(c, server, s) // The restore reports an error, and s is always in the list.
 	pages := answers.WatchFiles(c, server, list...)
 	return func() {
-		wayBack := "to go back, use the previous files and dumps that are named above"
-		if !v.Replace {
-			wayBack = "to go back, delete the restored files"
+		wayBack := "to go back, delete the restored files"
+		if commands := r.WayBack(list); len(commands) > 0 {
+			wayBack = "to go back to the previous files and data, run:\n  " + strings.Join(commands, "\n  ")
 		}
 		pages.Compare(c).Warn(server, wayBack)
 	}
