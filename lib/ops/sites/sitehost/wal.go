@@ -85,10 +85,15 @@ func RunsOnShare(settings conf.Storage, s *site.Site) bool {
 
 // WALWarning returns the condition for a site's SQLite database that is in WAL mode.
 func WALWarning(s *site.Site, file string) condition.Condition {
+	hint := "turn it off: iwx-site run " + s.Domain + " -- sqlite3 " + queue.Quote(file) + " 'PRAGMA journal_mode = DELETE'\n"
+	for _, p := range s.Programs { // SQLite refuses that while any other connection is open.
+		if !p.Stopped {
+			hint += "if it is locked, stop the " + p.String() + " until you are done: iwx-site program stop " + s.Domain + " " + p.Name + "\n"
+		}
+	}
 	return condition.Condition{
 		Kind: condition.KindSites, Item: s.Domain, State: "unsafe", Severity: condition.Warning,
 		Detail: fmt.Sprintf("%.200q uses SQLite's WAL mode, which loses writes between servers", file),
-		Hint: "turn it off: iwx-site run " + s.Domain + " -- sqlite3 " + queue.Quote(file) + " 'PRAGMA journal_mode = DELETE'\n" +
-			"set the same journal mode in the application, or use MariaDB; see iwx-site-files(7)",
+		Hint:   hint + "set the same journal mode in the application, or use MariaDB; see iwx-site-files(7)",
 	}
 }
