@@ -84,6 +84,23 @@ func (r *run) clone() {
 	r.plant(copied)
 }
 
+// goLive changes a staging copy, puts it live, and refreshes it. The live account may change only in its content.
+func (r *run) goLive() {
+	s := r.site()
+	copied := fact{r.newUser(), "sites", r.freeDomain(), ""}
+	r.allow(copied.user, func(seen sighting) bool { return r.now.isNamedByClone(s, seen) })
+	r.do("iwx-site clone %s %s --user %s", s.name, copied.name, copied.user)
+	r.write(copied.user)
+	before := r.now
+	r.do("iwx-site clone %s %s --replace --user %s", copied.name, s.name, s.user)
+	r.checkCopy(before, copied, s)
+	r.checkBack(before, "data")
+	r.do("iwx-site clone %s %s --replace", s.name, copied.name)
+	r.checkBack(before, "data")
+	r.checkCopy(r.now, s, copied)
+	r.plant(copied)
+}
+
 // An origin is the account of a site before a split, and a snapshot from that time.
 type origin struct {
 	user, snapshot string

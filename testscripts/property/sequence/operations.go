@@ -35,6 +35,7 @@ func operations() []operation {
 		{"apply", 5, (*run).apply},
 		{"rename", 3, (*run).rename},
 		{"clone", 3, (*run).clone},
+		{"go-live", 2, (*run).goLive},
 		{"split", 2, (*run).split},
 		{"rollback-split", 3, (*run).rollBackSplit},
 		{"grant", 2, (*run).grantDomain},
