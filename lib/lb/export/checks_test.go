@@ -210,16 +210,17 @@ func TestEndpointAndRelay(t *testing.T) {
 	want := map[string]string{}
 	for _, server := range []struct {
 		name, addr string
-		hasRelay   bool
+		relay      string // its answer; "" if it does not run
 		status     int
 		want       string
 	}{
-		{"healthy", "127.0.9.1", true, http.StatusOK, "UP L7OK"},
-		{"drained", "127.0.9.2", true, http.StatusServiceUnavailable, "DOWN L7RSP"},
-		{"no-relay", "127.0.9.3", false, http.StatusOK, "DOWN L4CON"},
+		{"healthy", "127.0.9.1", health.Reachable, http.StatusOK, "UP L7OK"},
+		{"drained", "127.0.9.2", health.Reachable, http.StatusServiceUnavailable, "DOWN L7RSP"},
+		{"no-relay", "127.0.9.3", "", http.StatusOK, "DOWN L4CON"},
+		{"blocked", "127.0.9.4", health.Unanswered, http.StatusOK, "DOWN L7RSP"},
 	} {
-		if server.hasRelay {
-			listen(server.addr + ":10080")
+		if server.relay != "" {
+			go answerAsRelay(listen(server.addr+":10080"), server.relay)
 		}
 		answer := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(server.status) }
 		routes := http.NewServeMux()
@@ -239,4 +240,19 @@ func TestEndpointAndRelay(t *testing.T) {
 		delete(got, "svname") // the header
 		return maps.Equal(got, want)
 	})
+}
+
+// answerAsRelay gives an answer on each connection that asks a relay's question.
+func answerAsRelay(listener net.Listener, answer string) {
+	for {
+		conn, err := listener.Accept()
+		if err != nil {
+			return
+		}
+		question := make([]byte, len(health.RelayQuestion()))
+		if _, err := io.ReadFull(conn, question); err == nil && slices.Equal(question, health.RelayQuestion()) {
+			fmt.Fprintln(conn, answer)
+		}
+		conn.Close()
+	}
 }

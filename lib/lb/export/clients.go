@@ -28,9 +28,8 @@ func (p *Plan) PassClientAddresses(format string, trusted, hasCDN bool) {
 			continue
 		}
 		service := lb.Proxiable()[known]
-		hasOlder := slices.ContainsFunc(s.Members, func(m lb.MemberReport) bool { return m.Older })
 		isMoved := s.Policy.ServerPort != service.Port
-		if service.Kind == health.HTTP && (format == "nginx" || hasOlder || hasCDN || isMoved) {
+		if service.Kind == health.HTTP && (format == "nginx" || hasOlder(s.Members) || hasCDN || isMoved) {
 			continue
 		}
 		if isMoved {
@@ -43,4 +42,9 @@ func (p *Plan) PassClientAddresses(format string, trusted, hasCDN bool) {
 			s.Members[j].Addr = netip.AddrPortFrom(m.Addr.Addr(), service.ProxyPort())
 		}
 	}
+}
+
+// hasOlder reports whether a member runs a version without the relay.
+func hasOlder(members []lb.MemberReport) bool {
+	return slices.ContainsFunc(members, func(m lb.MemberReport) bool { return m.Older })
 }

@@ -10,6 +10,7 @@ import (
 	"bytes"
 	"cmp"
 	"embed"
+	"encoding/hex"
 	"encoding/json"
 	"net"
 	"net/netip"
@@ -86,6 +87,7 @@ type virtualService struct {
 	AtManager netip.AddrPort // where the manager answers if all members fail; invalid: it does not
 	Endpoint  uint16
 	Clients   string // see Plan.sharedClients
+	IsRelayed bool   // all members take its clients through their relays
 }
 
 // realServer is a real server for the templates and in the JSON.
@@ -109,6 +111,8 @@ func (p *Plan) service(report *lb.ServiceReport) virtualService {
 	s := virtualService{Policy: policy, Check: policy.Check.WithDefaults(), Endpoint: p.Endpoint, Clients: p.sharedClients(policy)}
 	s.Check.Status = strings.Join(strings.Fields(s.Check.Status), "") // no program allows spaces in it
 	s.Check.Slow = max(0, s.Check.Slow)
+	hasRelayPort := policy.Check.Proxy && slices.Contains(lb.ProxyPorts(lb.Proxiable()), policy.ServerPort)
+	s.IsRelayed = hasRelayPort && !hasOlder(report.Members)
 
 	// The manager is the fallback only if it has an address of the virtual IP's family.
 	if i := slices.IndexFunc(p.Managers, func(a netip.Addr) bool { return a.Is4() == policy.VIP.Is4() }); i >= 0 && policy.Fallback == lb.ToManager {
@@ -151,13 +155,11 @@ func (s virtualService) Upstream() string {
 // without a name.
 func (s virtualService) Path() string { return "/" + s.Name() }
 
-// RelayPort returns the port at which the members' relays take the service's clients, or 0 if it does not use them.
-func (s virtualService) RelayPort() uint16 {
-	if !s.Check.Proxy || !slices.Contains(lb.ProxyPorts(lb.Proxiable()), s.ServerPort) {
-		return 0
-	}
-	return s.ServerPort
-}
+// RelayQuestion returns in hexadecimal what a check sends to a relay.
+func (s virtualService) RelayQuestion() string { return hex.EncodeToString(health.RelayQuestion()) }
+
+// RelayAnswer returns what a working relay answers.
+func (s virtualService) RelayAnswer() string { return health.Reachable }
 
 // SNI returns the host name for TLS. An address is not allowed there (RFC 6066 §3).
 func (s virtualService) SNI() string {

@@ -111,7 +111,16 @@ func proxyHeader(conn net.Conn, fields []byte) []byte {
 	rest := slices.Concat(from.Addr().AsSlice(), to.Addr().AsSlice())
 	rest = binary.BigEndian.AppendUint16(rest, from.Port())
 	rest = binary.BigEndian.AppendUint16(rest, to.Port())
-	return appendWithLength([]byte("\r\n\r\n\x00\r\nQUIT\n"+kind), append(rest, fields...))
+	return appendWithLength([]byte(proxySignature+kind), append(rest, fields...))
+}
+
+// proxySignature begins each header of version 2.
+const proxySignature = "\r\n\r\n\x00\r\nQUIT\n"
+
+// RelayQuestion returns the header with which an external balancer asks a relay whether a stranger can reach its service.
+func RelayQuestion() []byte {
+	const local = "\x20\x00" // the command LOCAL, without addresses
+	return appendWithLength([]byte(proxySignature+local), relayFields(Target{OnlyAsks: true}))
 }
 
 // relayFields returns the fields of the header that a target's relay needs.
