@@ -123,13 +123,20 @@ func UFWBans(sys string) string {
 	return text.String()[:bansEnd]
 }
 
-// bearsOnBans reports whether the rule bans an address from TCP, or can make an exception from a later ban. A rule that
-// closes a port for everyone bans nobody: it is meant for those who bypass the balancer.
+// bearsOnBans reports whether the rule bans an address from TCP, or can make an exception from a later ban.
 func (r ufwRule) bearsOnBans() bool {
-	if r.hasInterface || r.protocol != "any" && r.protocol != "tcp" || !r.source.IsValid() || !r.destination.IsValid() {
+	switch {
+	case r.protocol != "any" && r.protocol != "tcp", !r.source.IsValid(), !r.destination.IsValid():
+		return false
+	case r.hasInterface && !host.IsPublic(r.source.Addr()): // It is about a private network, or against forged addresses.
+		return false
+	case r.allows:
+		return true
+	case r.source.Bits() == 0: // It closes a port to those who bypass the balancer.
 		return false
 	}
-	return r.allows || r.source.Bits() > 0
+	// IPv6 visitors may appear in the reserved network, which a rule against bogons is not meant for.
+	return !r.source.Contains(netip.MustParseAddr("240.0.0.0"))
 }
 
 // match returns the expression of nft(8) for the TCP packets of the rule.

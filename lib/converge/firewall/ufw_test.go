@@ -15,12 +15,16 @@ func TestUFWBans(t *testing.T) {
 ### tuple ### deny any any 0.0.0.0/0 any 198.51.100.2 out
 ### tuple ### route:deny any any 0.0.0.0/0 any 198.51.100.3 in
 ### tuple ### deny any any 0.0.0.0/0 any 10.0.0.0/8 in_eth0
+### tuple ### deny any any 0.0.0.0/0 any 198.51.100.5 in_eth0
+### tuple ### allow any any 0.0.0.0/0 any 0.0.0.0/0 in_wg0
+### tuple ### deny any any 0.0.0.0/0 any 224.0.0.0/3 in
 ### tuple ### deny tcp 80 0.0.0.0/0 any 0.0.0.0/0 in
 ### tuple ### reject tcp 80,443 192.0.2.2 1024:2048 198.51.100.4 WWW%20Full - in
 ### tuple ### limit tcp 22 0.0.0.0/0 any 0.0.0.0/0 in
 `
 	const bans = `ip saddr 203.0.113.50/32 ip daddr 0.0.0.0/0 tcp dport { 25,465-587 } accept
 ip saddr 203.0.113.0/24 ip daddr 0.0.0.0/0 reject with tcp reset
+ip saddr 198.51.100.5/32 ip daddr 0.0.0.0/0 reject with tcp reset
 ip saddr 198.51.100.4/32 ip daddr 192.0.2.2/32 tcp dport { 80,443 } tcp sport { 1024-2048 } reject with tcp reset
 `
 	for name, test := range map[string]struct{ enabled, rules, want string }{

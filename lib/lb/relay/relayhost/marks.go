@@ -44,17 +44,16 @@ func marks(spec relay.Spec) string {
 	}
 	replies := fmt.Sprintf("ct mark %#x ct direction reply meta mark set %#[1]x\n", mark)
 	forwarded := fmt.Sprintf("ct mark %#x ct direction reply iif != lo meta mark set %#x\n", mark, forwardedMark)
-	const mangle = -150 // after connection tracking, and before NAT
-	chains := firewall.Chain("route", "output", mangle, opened+replies)
-	chains += firewall.Chain("filter", "prerouting", mangle, forwarded)
+	const beforeNAT = -110 // and after the rules of others that restore their marks
+	chains := firewall.Chain("route", "output", beforeNAT, opened+replies)
+	chains += firewall.Chain("filter", "prerouting", beforeNAT, forwarded)
+	if rules := bans(); rules != "" {
+		chains += firewall.Chain("filter", "output", beforeNAT+1, rules)
+	}
 
 	// Only the first NAT rule counts. A later one that masquerades everything would give all clients the server's address.
 	const beforeOthers = -190
 	chains += firewall.Chain("nat", "postrouting", beforeOthers, unchanged)
-	if bans := firewall.UFWBans("/"); bans != "" {
-		others := fmt.Sprintf("ct state != new accept\nct mark != %#x accept\n", mark)
-		chains += firewall.Chain("filter", "input", 0, others+bans)
-	}
 	if spec.SiteUIDs == "" {
 		return chains
 	}
@@ -67,6 +66,18 @@ func marks(spec relay.Spec) string {
 		}
 	}
 	return chains + firewall.Chain("filter", "output", 0, rejections)
+}
+
+// bans returns the rules that apply ufw's bans to the relay's new connections, or "" if there are none.
+func bans() string {
+	rules := firewall.UFWBans("/")
+	if rules == "" {
+		return ""
+	}
+	exceptions := fmt.Sprintf("ct state != new accept\nct mark != %#x accept\n", mark)
+	// The probes come from addresses that are on lists of bogons.
+	exceptions += fmt.Sprintf("ip saddr %s accept\nip6 saddr %s accept\n", relay.Stranger(true), relay.Stranger(false))
+	return exceptions + rules
 }
 
 // portSet returns an anonymous set of nft(8).

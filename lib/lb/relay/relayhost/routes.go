@@ -11,25 +11,14 @@ import (
 	"iwx/lib/lb/relay"
 )
 
-// This file maintains the policy routing of the relay, by rtnetlink(7). In the words of ip(8), for each IP version:
+// This file maintains the routes of the relay, by rtnetlink(7). In the words of ip(8), for each IP version:
 //
 //	ip route add local default dev lo table 27000
-//	ip rule add pref 104 fwmark 0x6a iif lo lookup main
-//	ip rule add pref 105 fwmark 0x69 lookup 27000
-//	ip rule add pref 105 fwmark 0x6a lookup 27000
-//	ip rule add pref 40000 iif lo from ADDRESS lookup 27000
 //
-// The first rule is for the reverse path filter. With src_valid_mark, which Tailscale and wg-quick set, it would take the
-// source of a container's reply for a local address, and drop the packet.
-//
-// The kernel looks for a route before nftables can mark a reply. The last rule comes after the main table, and provides
-// one on a server without a default route. ADDRESS is the server's, or the relay.StandIn, which gets a local route too.
+// The rules in rules.go lead replies to that table. The relay.StandIn gets a local route too.
 const (
-	routingTable     = 27000
-	reversePriority  = 104
-	markedPriority   = 105
-	unroutedPriority = 40000
-	loopbackIndex    = 1
+	routingTable  = 27000
+	loopbackIndex = 1
 )
 
 // create has the flags of a request that fails with EEXIST if it is repeated.
@@ -51,7 +40,7 @@ func hasRoutes(spec relay.Spec) bool {
 	}
 	defer conn.Close()
 	for _, addr := range usableDestinations(conn, spec) {
-		if !isLocal(conn, addr, 0) || !isLocal(conn, relay.Stranger(addr.Is4()), mark) {
+		if !isLocal(conn, addr, 0) || !isLocal(conn, relay.Stranger(addr.Is4()), mark) || !hasMarkRules(conn, addr) {
 			return false
 		}
 	}
@@ -86,9 +75,7 @@ func addRoutes(spec relay.Spec) error {
 	for _, addr := range usableDestinations(conn, spec) {
 		failures := []error{
 			changeRoute(conn, unix.RTM_NEWROUTE, create, routingTable, everywhere(addr)),
-			changeReverseRule(conn, unix.RTM_NEWRULE, create, addr),
-			addMarkedRule(conn, addr, forwardedMark),
-			addMarkedRule(conn, addr, mark),
+			putMarkRules(conn, addr),
 			addUnroutedRule(conn, addr),
 		}
 		if addr != spec.Addr {
@@ -111,12 +98,7 @@ func deleteRoutes() error {
 	}
 	defer conn.Close()
 	for _, addr := range []netip.Addr{relay.StandIn(true), relay.StandIn(false)} {
-		for err := error(nil); err == nil; { // Each call deletes one rule that leads to the table.
-			attributes := netlink.NewAttributeEncoder()
-			attributes.Uint32(unix.FRA_TABLE, routingTable)
-			_, err = send(conn, unix.RTM_DELRULE, netlink.Acknowledge, header{family: familyOf(addr)}, attributes)
-		}
-		_ = changeReverseRule(conn, unix.RTM_DELRULE, netlink.Acknowledge, addr)
+		deleteRules(conn, addr)
 		_ = changeRoute(conn, unix.RTM_DELROUTE, netlink.Acknowledge, routingTable, everywhere(addr))
 		_ = changeRoute(conn, unix.RTM_DELROUTE, netlink.Acknowledge, unix.RT_TABLE_LOCAL, netip.PrefixFrom(addr, addr.BitLen()))
 	}
@@ -135,39 +117,6 @@ func changeRoute(conn *netlink.Conn, request netlink.HeaderType, flags netlink.H
 	}
 	_, err := send(conn, request, flags, route, attributes)
 	return err
-}
-
-func changeReverseRule(conn *netlink.Conn, request netlink.HeaderType, flags netlink.HeaderFlags, addr netip.Addr) error {
-	attributes := ruleAttributes(reversePriority, unix.RT_TABLE_MAIN)
-	attributes.Uint32(unix.FRA_FWMARK, forwardedMark)
-	attributes.String(unix.FRA_IIFNAME, "lo")
-	_, err := send(conn, request, flags, header{family: familyOf(addr), kind: unix.FR_ACT_TO_TBL}, attributes)
-	return err
-}
-
-func addMarkedRule(conn *netlink.Conn, addr netip.Addr, packetMark uint32) error {
-	attributes := ruleAttributes(markedPriority, routingTable)
-	attributes.Uint32(unix.FRA_FWMARK, packetMark)
-	_, err := send(conn, unix.RTM_NEWRULE, create, header{family: familyOf(addr), kind: unix.FR_ACT_TO_TBL}, attributes)
-	return err
-}
-
-func addUnroutedRule(conn *netlink.Conn, from netip.Addr) error {
-	attributes := ruleAttributes(unroutedPriority, routingTable)
-	attributes.String(unix.FRA_IIFNAME, "lo")
-	attributes.Bytes(unix.FRA_SRC, from.AsSlice())
-	rule := header{family: familyOf(from), sourceBits: from.BitLen(), kind: unix.FR_ACT_TO_TBL}
-	_, err := send(conn, unix.RTM_NEWRULE, create, rule, attributes)
-	return err
-}
-
-// ruleAttributes returns what all rules have. systemd-networkd deletes the rules of others, but not the kernel's.
-func ruleAttributes(priority, table uint32) *netlink.AttributeEncoder {
-	attributes := netlink.NewAttributeEncoder()
-	attributes.Uint32(unix.FRA_PRIORITY, priority)
-	attributes.Uint32(unix.FRA_TABLE, table)
-	attributes.Uint8(unix.FRA_PROTOCOL, unix.RTPROT_KERNEL)
-	return attributes
 }
 
 // header is a struct rtmsg, or a struct fib_rule_hdr, which has its action in the place of the type.
