@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"os"
 	"path"
 	"slices"
 	"strings"
@@ -39,7 +40,11 @@ func (r *run) adaptFiles(original *site.Site, t *target, l logins) error {
 	a.docroot, _ = tree.Resolve(original.RelativeRoot())
 	var reasons []string
 	if !r.moving {
-		notes, shared, err := appurl.Isolate(r.ctx, tree)
+		var live *os.Root
+		if r.keepsOrigin {
+			live = t.files
+		}
+		notes, shared, err := appurl.Isolate(r.ctx, tree, live)
 		if err != nil {
 			return err
 		}

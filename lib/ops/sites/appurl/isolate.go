@@ -33,15 +33,20 @@ var (
 // similar services. It returns notes on what it has changed, and reasons why the clone could still affect the original.
 //
 // A key prefix is not enough in general: each library has its own setting for it, and many ignore it when they flush.
-func Isolate(ctx context.Context, tree ownership.Tree) (notes, reasons []string, err error) {
-	const disabled = "object-cache.off.php"
+//
+// live has the present files of a site that is no copy, and which the clone replaces; otherwise it is nil. Such a site
+// keeps its object cache.
+func Isolate(ctx context.Context, tree ownership.Tree, live *os.Root) (notes, reasons []string, err error) {
 	err = archive.WalkIn(tree.Dir, ".", func(in *os.Root, dir string, e fs.DirEntry) error {
 		switch name := path.Join(dir, e.Name()); {
 		case e.IsDir() && libraries().MatchString(name):
 			return fs.SkipDir
+		case e.Name() == disabledCacheFile && hasObjectCache(live, dir) && !tree.Has(path.Join(dir, cacheFile)):
+			return in.Rename(disabledCacheFile, cacheFile)
+		case e.Name() == cacheFile && hasObjectCache(live, dir):
 		case isObjectCache(tree, name):
-			notes = append(notes, "the copy runs without the original's object cache: "+name+" is renamed to "+disabled)
-			return in.Rename(e.Name(), disabled)
+			notes = append(notes, "the copy runs without the original's object cache: "+name+" is renamed to "+disabledCacheFile)
+			return in.Rename(cacheFile, disabledCacheFile)
 		case settingsFile().MatchString(name) || path.Ext(name) == ".php":
 			text := ownership.ReadText(in, e.Name(), MaxFile)
 			if service := serviceIn(name, text); service != "" {

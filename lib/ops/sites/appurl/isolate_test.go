@@ -34,3 +34,12 @@ func TestCopiesAtOneDomainShareNoKeys(t *testing.T) {
 		t.Errorf("both copies have the settings %q", first)
 	}
 }
+
+func TestKeyPrefixIsReplaced(t *testing.T) {
+	const config = "<?php\ndefine('WP_REDIS_PREFIX', 'shop');\nrequire_once ABSPATH . 'wp-settings.php';\n"
+	first := withOwnKeys([]byte(config), "a.example")
+	second := string(withOwnKeys(first, "b.example"))
+	if strings.Contains(second, "a.example") || strings.Count(second, "'b.example-") != 2 || !strings.Contains(second, ":' . 'shop');") {
+		t.Errorf("the second copy has:\n%s", second)
+	}
+}

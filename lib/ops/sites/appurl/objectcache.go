@@ -18,10 +18,25 @@ import (
 	"iwx/lib/site"
 )
 
+// The names of WordPress's drop-in for an object cache.
+const (
+	cacheFile         = "object-cache.php"
+	disabledCacheFile = "object-cache.off.php"
+)
+
+// hasObjectCache reports whether a directory of a site has the drop-in. files may be nil.
+func hasObjectCache(files *os.Root, dir string) bool {
+	if files == nil {
+		return false
+	}
+	_, err := files.Lstat(path.Join(dir, cacheFile))
+	return err == nil
+}
+
 // isObjectCache reports whether a file makes WordPress cache its database in a service such as Redis.
 func isObjectCache(tree ownership.Tree, name string) bool {
 	dir := path.Dir(name)
-	return path.Base(name) == "object-cache.php" && (path.Base(dir) == "wp-content" || tree.Has(dir+"/plugins"))
+	return path.Base(name) == cacheFile && (path.Base(dir) == "wp-content" || tree.Has(dir+"/plugins"))
 }
 
 // WarnOfObjectCaches names the object caches of a site's user, after one of its databases was replaced. It does not
@@ -49,9 +64,13 @@ func WarnOfObjectCaches(ctx context.Context, server *local.Server, s *site.Site)
 func withOwnKeys(text []byte, domain string) []byte {
 	prefix := domain + "-" + rand.Text()[:8]
 	for _, name := range []string{"WP_REDIS_PREFIX", "WP_CACHE_KEY_SALT"} {
-		set := regexp.MustCompile(`(?m)^[^/#*\n]*(define\(\s*['"]` + name + `['"]\s*,|const ` + name + `\s*=)\s*`)
-		if set.Match(text) {
-			text = set.ReplaceAll(text, []byte("${0}'"+prefix+":' . "))
+		start := `(?m)^([^/#*\n]*(?:define\(\s*['"]` + name + `['"]\s*,|const ` + name + `\s*=)\s*)`
+		earlier := regexp.MustCompile(start + `'[a-z0-9.-]+-[A-Z2-7]{8}:'`)
+		set := regexp.MustCompile(start)
+		if earlier.Match(text) {
+			text = earlier.ReplaceAll(text, []byte("${1}'"+prefix+":'"))
+		} else if set.Match(text) {
+			text = set.ReplaceAll(text, []byte("${1}'"+prefix+":' . "))
 		} else if at := endOfSettings().FindIndex(text); at != nil {
 			text = slices.Concat(text[:at[0]], fmt.Appendf(nil, "defined('%s') || define('%[1]s', '%s:');\n", name, prefix), text[at[0]:])
 		}
