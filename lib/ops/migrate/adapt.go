@@ -24,6 +24,7 @@ type adapter struct {
 	docroot  string // with links resolved
 	paths    moves
 	target   *target // nil for a new site
+	isLive   bool    // the target is no copy of the original
 }
 
 var (
@@ -36,7 +37,7 @@ var (
 func (r *run) adaptFiles(original *site.Site, t *target, l logins) error {
 	defer r.server.AnnounceIfSlow("adapt the files of the copy")()
 	s, tree := &r.Sites[0], ownership.Tree{Site: original, Root: r.server.Root, Dir: r.staged(archive.FilesDir)}
-	a := &adapter{logins: l, original: original, target: t, paths: r.move(tree, path.Join(r.server.Config.Homes(), r.as))}
+	a := &adapter{logins: l, original: original, target: t, isLive: r.keepsOrigin, paths: r.move(tree, path.Join(r.server.Config.Homes(), r.as))}
 	a.docroot, _ = tree.Resolve(original.RelativeRoot())
 	var reasons []string
 	if !r.moving {
@@ -75,6 +76,11 @@ func (r *run) adaptFiles(original *site.Site, t *target, l logins) error {
 	}
 	r.notePasswords(moved)
 	changed := moved.Changed
+	if t != nil && t.kept != nil {
+		changed = lists.Filter(changed, func(name string) bool { return !slices.Contains(t.kept, name) })
+		note := s.Domain + " keeps its own " + human.JoinAtMost(t.kept, 20) + "; add any new settings by hand"
+		r.result.Notes = append(r.result.Notes, note)
+	}
 	for _, name := range moved.Unadapted {
 		reasons = append(reasons, "the settings in "+name+" still name the original's database, login or directory")
 	}
@@ -141,8 +147,14 @@ func isEditable(text []byte, whole bool) bool { return whole && !serialized().Ma
 
 // adapt returns the text of a file for the clone, and whether it is free of the original's logins.
 func (a *adapter) adapt(name string, text []byte) (_ []byte, clean bool) {
+	if own := a.liveFile(name, text); own != nil {
+		return own, true
+	}
 	if a.target != nil {
 		text = a.target.keepLogins(name, text)
+	}
+	if a.isLive && appurl.IsSettingsFile(name) {
+		text = appurl.KeepURL(text, a.target.read(name), a.original, a.target.site)
 	}
 	text, clean = a.replaceIn(name, a.paths.apply(text))
 	switch base := path.Base(name); {

@@ -25,7 +25,8 @@ type target struct {
 	databases map[string]string // those that are replaced, by the name in the source
 	toSource  logins            // turns its logins into those of the source, as a clone in the other direction would
 
-	keepsAddressRows bool // see keepAddressRows
+	keepsAddressRows bool     // see keepAddressRows
+	kept             []string // its files that stay; see liveFile
 }
 
 // openTarget describes the site that the export of another is to replace. It fails if that would change any other site.

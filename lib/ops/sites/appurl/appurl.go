@@ -89,7 +89,7 @@ func SetInEnv(text []byte, original *site.Site, domain string) []byte {
 func SetInWordPress(text []byte, original *site.Site, domain, docroot, dir string) []byte {
 	const scheme = `(empty($_SERVER['HTTPS']) ? 'http' : 'https') . ` // a clone has no certificate at first
 	text = fixedAddress().ReplaceAll(moveAddress(text, original, domain), []byte("${1}"+strings.ReplaceAll(scheme, "$", "$$")+"${2}://"+domain))
-	text = withOwnKeys(text, domain)
+	text = WithOwnKeys(text, domain)
 	at := endOfSettings().FindIndex(text)
 	if at == nil || bytes.Contains(text, []byte(addressMark)) {
 		return text

@@ -29,7 +29,7 @@ func TestServiceIn(t *testing.T) {
 
 func TestCopiesAtOneDomainShareNoKeys(t *testing.T) {
 	config := []byte("<?php\n$table_prefix = 'wp_';\n")
-	first, second := withOwnKeys(config, "copy.example"), withOwnKeys(config, "copy.example")
+	first, second := WithOwnKeys(config, "copy.example"), WithOwnKeys(config, "copy.example")
 	if string(first) == string(second) {
 		t.Errorf("both copies have the settings %q", first)
 	}
@@ -37,8 +37,8 @@ func TestCopiesAtOneDomainShareNoKeys(t *testing.T) {
 
 func TestKeyPrefixIsReplaced(t *testing.T) {
 	const config = "<?php\ndefine('WP_REDIS_PREFIX', 'shop');\nrequire_once ABSPATH . 'wp-settings.php';\n"
-	first := withOwnKeys([]byte(config), "a.example")
-	second := string(withOwnKeys(first, "b.example"))
+	first := WithOwnKeys([]byte(config), "a.example")
+	second := string(WithOwnKeys(first, "b.example"))
 	if strings.Contains(second, "a.example") || strings.Count(second, "'b.example-") != 2 || !strings.Contains(second, ":' . 'shop');") {
 		t.Errorf("the second copy has:\n%s", second)
 	}

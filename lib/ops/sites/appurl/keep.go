@@ -1,6 +1,7 @@
 package appurl
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 
@@ -14,6 +15,8 @@ var (
 	// wholeSetting matches a line that sets an address and does nothing else. Its groups are the name in PHP or in .env.
 	wholeSetting = input.Pattern(`^\s*(?:(?:defined\('\w+'\) \|\| )?define\(\s*['"]|const\s+)(WP_HOME|WP_SITEURL|WP_CONTENT_URL)\b[^;]*://[^;]*;\s*(?://.*\s*)?$|` +
 		`^(WP_HOME|WP_SITEURL|APP_URL)=.*://`)
+
+	tablePrefix = input.Pattern(`(?m)^\s*(?:\$table_prefix|DB_PREFIX)\s*=\s*['"]?(\w*)`)
 )
 
 // settingIn returns the name of the address that a line sets, or "".
@@ -53,4 +56,29 @@ func Keep(text, own []byte, source *site.Site, inDatabase bool) []byte {
 		lines = slices.DeleteFunc(lines, func(line string) bool { return strings.HasSuffix(line, " "+addressMark+"\n") })
 	}
 	return []byte(strings.Join(lines, ""))
+}
+
+// TablePrefix returns the prefix of the tables that a wp-config.php or .env sets, or "".
+func TablePrefix(text []byte) string {
+	match := tablePrefix().FindSubmatch(text)
+	if match == nil {
+		return ""
+	}
+	return string(match[1])
+}
+
+// IsSettingsFile reports whether a file has the settings of a common application.
+func IsSettingsFile(name string) bool { return settingsFile().MatchString(name) }
+
+// KeepURL gives the URLs of source in a text the scheme and host that own, the file that it replaces, has for target.
+// The text stays as it is if own has no such URL, or leads to source on purpose.
+func KeepURL(text, own []byte, source, target *site.Site) []byte {
+	ofSource := regexp.MustCompile(`https?` + Pattern(source).String())
+	ofTarget := regexp.MustCompile(`(https?` + Pattern(target).String() + `)`)
+	match := ofTarget.FindSubmatch(own)
+	if match == nil || ofSource.Match(own) {
+		return text
+	}
+	url := strings.TrimSuffix(string(match[1]), string(match[2]))
+	return ofSource.ReplaceAll(text, []byte(url+"${1}"))
 }

@@ -59,9 +59,9 @@ func WarnOfObjectCaches(ctx context.Context, server *local.Server, s *site.Site)
 	}
 }
 
-// withOwnKeys gives a wp-config.php a prefix for its cache keys, in case the object cache is turned on again.
+// WithOwnKeys gives a wp-config.php a prefix for its cache keys, in case the object cache is turned on again.
 // The prefix is new each time: an earlier copy at this domain may have left keys behind, or live on under another name.
-func withOwnKeys(text []byte, domain string) []byte {
+func WithOwnKeys(text []byte, domain string) []byte {
 	prefix := domain + "-" + rand.Text()[:8]
 	for _, name := range []string{"WP_REDIS_PREFIX", "WP_CACHE_KEY_SALT"} {
 		start := `(?m)^([^/#*\n]*(?:define\(\s*['"]` + name + `['"]\s*,|const ` + name + `\s*=)\s*)`
