@@ -25,6 +25,7 @@ type foreignFilter struct {
 	moved     bool     // it is part of an import or a clone, so other databases that it names may have stayed behind
 	isNew     bool     // the database has no tables yet, and nothing has chosen its collation
 	collation string   // to give the database before the current statement runs
+	sequences bool     // a table has taken a default from a sequence
 
 	generated generatedColumns // of the last table that was created, if the server is MySQL
 }
@@ -86,12 +87,15 @@ func (f *foreignFilter) adapt() ([]byte, error) {
 		text = append([]byte("ALTER DATABASE"), bytes.Join(clauses, nil)...)
 	case serverSetting().Match(text), emptyStandIn().Match(text):
 		return nil, nil
+	case f.sequences && HasPrefix(text, "LOCK TABLES "):
+		return nil, nil
 	case f.mode == nil && HasPrefix(text, "/*!40101 SET @saved_cs_client"):
 		// mysqldump --compact omits the settings that its rows depend on.
 		return []byte("SET @saved_cs_client = @@character_set_client, foreign_key_checks = 0, time_zone = '+00:00', sql_mode = " + dumpMode), nil
 	case settingStart().Match(text):
 		text = withDumpMode(text)
 	case createTable().Match(text):
+		f.sequences = f.sequences || usesSequence(text)
 		text = bytes.ReplaceAll(f.unqualify(text), []byte("/*!80023 INVISIBLE */"), []byte("INVISIBLE"))
 		if f.isNew && bytes.Contains(text, []byte(" COLLATE="+mysqlDefault)) { // Routines and new tables have to match the tables.
 			f.isNew, f.collation = false, closestCollation(mysqlDefault, f.version)

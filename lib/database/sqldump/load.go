@@ -86,7 +86,7 @@ func OpenSource(path, name string, only []string) (_ *Source, err error) {
 			d.disabled = d.disabled || st.Role == programPart && disabledEvent().Match(st.Text)
 			d.programs = d.programs || st.Role == programPart
 			d.foreignKeys = d.foreignKeys || st.creates && bytes.Contains(st.Text, []byte(" FOREIGN KEY "))
-			d.sequences = d.sequences || st.creates && len(d.own.ReplaceAll(st.Text, []byte("$1$2$3"))) != len(st.Text)
+			d.sequences = d.sequences || st.creates && usesSequence(st.Text)
 		}
 		return nil
 	})
@@ -107,6 +107,19 @@ func OpenSource(path, name string, only []string) (_ *Source, err error) {
 		}
 	}
 	return d, nil
+}
+
+var sequenceCall = input.Pattern(`(?i)(\b(?:next|last|set)val\()` + OrText)
+
+// usesSequence reports whether a CREATE TABLE statement takes a default from a sequence. Such a table cannot be filled
+// under LOCK TABLES, which locks the sequence out.
+func usesSequence(create []byte) bool {
+	for _, m := range sequenceCall().FindAllSubmatch(create, -1) {
+		if m[1] != nil {
+			return true
+		}
+	}
+	return false
 }
 
 var disabledEvent = input.Pattern(` ON COMPLETION (NOT )?PRESERVE DISABLE `)
