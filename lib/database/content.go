@@ -106,6 +106,20 @@ func (s *Server) Read(ctx context.Context, names ...string) (*Content, error) {
 	return c, err
 }
 
+// Comments returns the comments of the databases, by name. Call Read first: MySQL has none.
+func (s *Server) Comments(ctx context.Context) (map[string]string, error) {
+	if s.Mysql {
+		return nil, nil
+	}
+	rows, err := s.Query(ctx, "SELECT schema_name, schema_comment FROM information_schema.schemata WHERE schema_comment <> ''")
+	comments := map[string]string{}
+	for _, row := range rows {
+		fields := Columns(row)
+		comments[fields[0]] = fields[1]
+	}
+	return comments, err
+}
+
 // Names returns the names of databases.
 func Names(databases []*site.Database) []string {
 	return lists.Map(databases, func(of *site.Database) string { return of.Name })

@@ -34,6 +34,11 @@ func (g Grantee) String() string {
 	return AccountName(g.User, g.Host)
 }
 
+// Public returns the role that every account has, with the given grants. It always exists.
+func Public(grants []string) Grantee { return Grantee{User: publicRole, Grants: grants} }
+
+const publicRole = "PUBLIC"
+
 // splitDefiner returns the parts of a definer as information_schema shows it. A role has no host.
 func splitDefiner(definer string) (user, host string) {
 	at := strings.LastIndexByte(definer, '@')
@@ -48,6 +53,9 @@ func (g Grantee) isDefiner(definer string) bool {
 	return g.User == user && g.Host == host
 }
 
+// HasGrantee reports whether the server has an account or a role.
+func (c *Content) HasGrantee(g Grantee) bool { return slices.Contains(c.Accounts[g.User], g.Host) }
+
 // HasDefiner reports whether the server has an account or a role, given as information_schema shows a definer.
 func (c *Content) HasDefiner(definer string) bool {
 	user, host := splitDefiner(definer)
@@ -56,7 +64,7 @@ func (c *Content) HasDefiner(definer string) bool {
 
 // isBuiltIn reports whether every server has such an account of its own, or iwx has created it for its own work.
 func isBuiltIn(user, host string) bool {
-	if user == "" || user == "PUBLIC" || strings.HasPrefix(user, OwnPrefix) {
+	if user == "" || user == publicRole || strings.HasPrefix(user, OwnPrefix) {
 		return true
 	}
 	return host == "localhost" && slices.Contains([]string{"root", "mysql", "mariadb.sys", "debian-sys-maint"}, user)
@@ -99,6 +107,18 @@ func (s *Server) Grantees(ctx context.Context, c *Content) ([]Grantee, error) {
 	return list, nil
 }
 
+// PublicGrants returns the statements that grant the privileges which every account has.
+func (s *Server) PublicGrants(ctx context.Context, c *Content) (grants []string, err error) {
+	if !slices.Contains(c.Accounts[publicRole], "") {
+		return nil, nil
+	}
+	rows, err := s.Query(ctx, "SET sql_mode = '', sql_quote_show_create = 1", "SHOW GRANTS FOR "+publicRole)
+	for _, row := range rows {
+		grants = append(grants, Columns(row)[0])
+	}
+	return grants, err
+}
+
 const backquoted = "`(?:[^`]|``)*`"
 
 var (
@@ -128,6 +148,16 @@ func isGrantOn(grant, name string) bool {
 	})
 	matches, _ := regexp.MatchString("(?s)^"+pattern+"$", QuoteName(name)) // All other characters are quoted.
 	return matches
+}
+
+// GrantsOn returns the grants of g that are on one of the named databases in particular, or on something in it.
+func (g Grantee) GrantsOn(names ...string) (grants []string) {
+	for _, grant := range g.Grants {
+		if slices.ContainsFunc(names, func(name string) bool { return isGrantOn(grant, name) }) {
+			grants = append(grants, grant)
+		}
+	}
+	return grants
 }
 
 // isGeneral reports whether a statement is about no database in particular: it grants global privileges or a role.
@@ -191,6 +221,8 @@ func (s *Server) RestoreGrantees(ctx context.Context, list []Grantee) (created, 
 	for _, g := range list {
 		i := slices.IndexFunc(present, func(p Grantee) bool { return p.String() == g.String() })
 		switch {
+		case g.User == publicRole && g.Host == "":
+			grants = append(grants, g.Grants...)
 		case i < 0 && !g.OfSite:
 			created = append(created, g.String())
 			creations = append(creations, g.Create)

@@ -27,11 +27,25 @@ func DumpOf(name string) string { return path.Join(DatabaseDumps, sqldump.Unmana
 type Databases struct {
 	At   time.Time  `json:"at"` // when the snapshot began
 	List []Database `json:"list"`
+
+	Accounts Accounts `json:"accounts,omitzero"` // Snapshots of earlier versions have only the Grantees of each database.
 }
+
+// Accounts has the accounts and roles on the manager's MariaDB that iwx did not create, with all their privileges.
+type Accounts struct {
+	Instance string             `json:"instance"` // the server that had them; see database.Server.Instance
+	List     []database.Grantee `json:"list"`
+	Public   []string           `json:"public"` // the grants to PUBLIC
+	Owners   map[string]string  `json:"owners"` // identifies the customer who had each database of a site
+}
+
+// IsEmpty reports whether there is nothing to restore.
+func (a Accounts) IsEmpty() bool { return len(a.List)+len(a.Public) == 0 }
 
 // Database is a database that iwx did not create.
 type Database struct {
 	Name      string             `json:"name"`
+	Comment   string             `json:"comment,omitempty"`
 	HasTables bool               `json:"has_tables"`
 	Instance  string             `json:"instance"` // the server that had it; see database.Server.Instance
 	Grantees  []database.Grantee `json:"grantees"`
@@ -57,7 +71,8 @@ func (r *Repository) Databases(ctx context.Context, s Snapshot) (d Databases, er
 	return d, fault.Wrap(err, "%s in snapshot %.8s", DatabasesFile, s.ID)
 }
 
-// excludedTag begins the tags that name the databases which backup.exclude_databases has kept out of a snapshot.
+// excludedTag begins the tags that name the databases which were kept out of a snapshot: those in
+// backup.exclude_databases, and the restored copies of sites' databases.
 const excludedTag = "excluded-database:"
 
 // Skipped returns what the snapshot leaves out on purpose: the excluded databases, and the caches.

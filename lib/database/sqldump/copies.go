@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 
 	"iwx/lib/database"
 	"iwx/lib/local"
@@ -29,6 +30,19 @@ func Copies(ctx context.Context, here *local.Server, list []*site.Database) (map
 		copies[of.Name] = byStem[database.Stem(of.Name)]
 	}
 	return copies, err
+}
+
+// GrantedCopies returns the databases on which an account has just the copyPrivileges. A restore grants those on each copy
+// of a site's database, which tells it from a database that only has such a name.
+func GrantedCopies(ctx context.Context, s *database.Server) (map[string]bool, error) {
+	rows, err := s.Query(ctx, `SELECT DISTINCT Db FROM mysql.db WHERE Select_priv = 'Y' AND Lock_tables_priv = 'Y'
+		AND Show_view_priv = 'Y' AND Trigger_priv = 'Y' AND Drop_priv = 'Y' AND Insert_priv = 'N' AND Create_priv = 'N'`)
+	names := map[string]bool{}
+	for _, row := range rows {
+		pattern := database.Columns(row)[0]
+		names[strings.ReplaceAll(pattern, `\`, "")] = true
+	}
+	return names, err
 }
 
 // DropCopy drops one of the Copies of a database, unless that is being restored.

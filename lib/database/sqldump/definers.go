@@ -88,22 +88,28 @@ func (p *Restore) loadLivePrograms(ctx context.Context, owner *database.Session,
 	if err := p.restoreGrantees(ctx); err != nil { // A view cannot be read until its definer exists.
 		return nil, err
 	}
+	var left []Program
 	if p.of == nil && d.recorded != nil {
-		failed, err = p.createRecorded(ctx, d)
+		left, failed, err = p.createRecorded(ctx, d, d.wantedPrograms())
 	} else {
 		failed, err = LoadPrograms(ctx, owner, d, false)
 	}
 	if err != nil {
 		return nil, err
 	}
+	if p.group != nil && left != nil && d == p.dump {
+		p.postponed = left
+		p.group.unfinished = append(p.group.unfinished, p)
+		return nil, nil
+	}
 	warnings, err := p.server.RunGrants(ctx, p.laterGrants)
 	p.Warnings = append(p.Warnings, warnings...)
 	return failed, err
 }
 
-// createRecorded creates the recorded programs of a dump, and returns the errors of those that it could not create. Its
+// createRecorded creates recorded programs of a dump, and returns those that it could not create with their errors. Its
 // account may name any definer and read any database, so nothing else must run under it.
-func (p *Restore) createRecorded(ctx context.Context, d *Source) ([]*database.SQLError, error) {
+func (p *Restore) createRecorded(ctx context.Context, d *Source, pending []Program) ([]Program, []*database.SQLError, error) {
 	s := p.server
 	collation := d.Collation
 	if d.only != nil {
@@ -114,14 +120,14 @@ func (p *Restore) createRecorded(ctx context.Context, d *Source) ([]*database.SQ
 	create = append(create, creator.ForAccounts("GRANT SET USER, SELECT, EXECUTE ON *.* TO %s")...)
 	create = append(create, "ALTER DATABASE "+database.QuoteName(p.name)+CharacterSet(collation))
 	if err := s.Exec(ctx, create...); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
 	// A view may read another that comes later, so those that fail are tried again as long as that helps.
-	for pending := d.wantedPrograms(); ; {
+	for {
 		left, failed, err := createPrograms(ctx, creator, pending, collation)
 		if err != nil || len(left) == len(pending) {
-			return failed, err
+			return left, failed, err
 		}
 		pending = left
 	}

@@ -41,7 +41,10 @@ type Restore struct {
 	selector    string         // the arguments of iwx-backup restore for this database
 	keptBeside  string         // the dump after which KeptDump is named
 	grantees    []database.Grantee
-	laterGrants []string // statements to run once the views and routines exist
+	laterGrants []string  // statements to run once the views and routines exist
+	comment     string    // of an unmanaged database
+	group       *Group    // nil if the database is restored by itself
+	postponed   []Program // what Group.Finish has to create
 
 	server  *database.Server
 	content *database.Content
@@ -296,11 +299,23 @@ func (p *Restore) replace(ctx context.Context, owner *database.Session, staged [
 		return p.halfRestored(err)
 	}
 	p.warnOf(failed)
-	finish := []string{"ALTER DATABASE " + database.QuoteName(live) + CharacterSet(p.collation()), database.DropDatabase(database.BusyName(live))}
+	finish := []string{p.setOptions()}
+	if p.postponed == nil {
+		finish = append(finish, database.DropDatabase(database.BusyName(live)))
+	}
 	if p.KeptIn != "" {
 		finish = append(p.grantToOwner(copyPrivileges, p.KeptIn), finish...)
 	}
 	return p.halfRestored(s.Exec(ctx, finish...))
+}
+
+// setOptions returns the statement that gives the live database its collation and its comment.
+func (p *Restore) setOptions() string {
+	statement := "ALTER DATABASE " + database.QuoteName(p.name) + CharacterSet(p.collation())
+	if p.comment == "" || p.dump.only != nil {
+		return statement
+	}
+	return statement + " COMMENT " + database.QuoteText(p.comment)
 }
 
 // divide returns the objects to drop, and the tables to move aside. A table cannot move with its triggers, and those

@@ -84,9 +84,11 @@ func dumpGuarded(ctx context.Context, s *database.Server, file, name string, c *
 // Unmanaged describes an unmanaged database for a restore.
 type Unmanaged struct {
 	Name     string
+	Comment  string
 	Grantees []database.Grantee // restored only if the database was lost
 	Siblings []string           // the other unmanaged databases, to which it may have foreign keys
 	KeepIn   string             // the directory for the dump of what is replaced; only iwx puts files there
+	Group    *Group             // nil if it is restored by itself
 }
 
 // PlanUnmanaged is PlanRestore for an unmanaged database. Its dump may have an application's SQL, so it is loaded without
@@ -95,6 +97,7 @@ func PlanUnmanaged(ctx context.Context, s *database.Server, u Unmanaged, r Reque
 	p := &Restore{
 		server: s, name: u.Name, uid: database.Nobody, siblings: u.Siblings, grantees: u.Grantees,
 		selector: UnmanagedSelector(u.Name), keptBeside: filepath.Join(u.KeepIn, UnmanagedFile(u.Name)),
+		comment: u.Comment, group: u.Group,
 	}
 	if err := p.plan(ctx, r); err != nil {
 		return nil, err

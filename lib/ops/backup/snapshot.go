@@ -150,7 +150,7 @@ type snapshotRun struct {
 	name       string
 	lacks      snapshot.Lacks
 	sites      []*site.Site
-	excluded   []string // the unmanaged databases that the settings leave out
+	excluded   []string // the unmanaged databases that the settings leave out, and the copies of sites' databases
 }
 
 func (r *snapshotRun) warn(text string) {

@@ -51,12 +51,12 @@ func readManaged(ctx context.Context, server *local.Server) (managed, error) {
 	return m, err
 }
 
-// isUnmanaged reports whether a database is neither the server's, nor iwx's, nor a site's or a restored copy of that.
-func (m managed) isUnmanaged(name string, c *database.Content) bool {
+// isUnmanaged reports whether a database is neither the server's, nor iwx's, nor a site's.
+func (m managed) isUnmanaged(name string) bool {
 	if database.IsSystem(name) || strings.HasPrefix(name, database.OwnPrefix) {
 		return false
 	}
-	return m.databases[name] == nil && !m.stems[c.OriginalOf(name)]
+	return m.databases[name] == nil
 }
 
 // isExcluded reports whether the settings keep an unmanaged database out of the snapshots.
@@ -100,51 +100,89 @@ func (r *snapshotRun) dumpUnmanaged() error {
 	if err := atomicfile.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	list, err := r.dumpListed(dir, previous)
+	current, err := r.dumpListed(dir, previous)
 	if r.ctx.Err() != nil {
 		return r.ctx.Err()
 	}
 	if err != nil {
-		list = previous.List
-		isUnused := errors.Is(err, database.ErrAbsent) && len(list) == 0
+		current = previous
+		isUnused := errors.Is(err, database.ErrAbsent) && len(current.List) == 0
 		if !isUnused && !isExcluded(r.Server, "*") {
 			r.warn("the databases that iwx did not create were not dumped: " + fault.Message(err))
 			r.Hint(fault.HintOf(err))
 			r.lacks.Add(unmanagedKey, "fresh dumps")
 		}
 	}
-	if err := removeOtherDumps(dir, list); err != nil {
+	if err := removeOtherDumps(dir, current.List); err != nil {
 		return err
 	}
-	return atomicfile.WriteJSON(filepath.Join("/", r.Root, snapshot.DatabasesFile), snapshot.Databases{At: r.began, List: list})
+	current.At = r.began
+	return atomicfile.WriteJSON(filepath.Join("/", r.Root, snapshot.DatabasesFile), current)
 }
 
-// dumpListed dumps each unmanaged database that the server lists. It returns them, and those that have been lost.
-func (r *snapshotRun) dumpListed(dir string, previous snapshot.Databases) ([]snapshot.Database, error) {
+// dumpListed dumps each unmanaged database that the server lists. It returns them, those that have been lost, and the
+// accounts.
+func (r *snapshotRun) dumpListed(dir string, previous snapshot.Databases) (current snapshot.Databases, err error) {
 	server := database.AtSocket(r.Server)
 	content, err := server.Read(r.ctx)
 	if err != nil {
-		return nil, err
+		return current, err
 	}
 	owned, err := readManaged(r.ctx, r.Server)
+	if err != nil {
+		return current, err
+	}
+	current.List, err = r.dumpEach(dir, server, content, owned, previous)
+	if err != nil || server.Mysql || isExcluded(r.Server, "*") {
+		return current, err
+	}
+	accounts, err := readAccounts(r.ctx, server, content, owned)
+	if err != nil {
+		return current, err
+	}
+	current.Accounts = accounts
+	if awaitsRestore(current, previous.Accounts, content, owned) {
+		current.Accounts = withLostAccounts(accounts, previous.Accounts, content)
+	}
+	return current, nil
+}
+
+// chooseUnmanaged returns the databases to dump, and records those that it leaves out on purpose.
+func (r *snapshotRun) chooseUnmanaged(server *database.Server, content *database.Content, owned managed) ([]string, error) {
+	granted, err := sqldump.GrantedCopies(r.ctx, server)
 	if err != nil {
 		return nil, err
 	}
 	var names []string
 	r.excluded = nil
 	for _, name := range slices.Sorted(maps.Keys(content.Collations)) {
+		isCopy := owned.stems[content.OriginalOf(name)] && (granted[name] || content.Incomplete(name))
 		switch {
-		case !owned.isUnmanaged(name, content):
-		case isExcluded(r.Server, name):
+		case !owned.isUnmanaged(name):
+		case isCopy || isExcluded(r.Server, name):
 			r.excluded = append(r.excluded, name)
 		default:
 			names = append(names, name)
 		}
 	}
+	return names, nil
+}
+
+// dumpEach dumps the unmanaged databases in content. It returns them, and those that have been lost.
+func (r *snapshotRun) dumpEach(dir string, server *database.Server, content *database.Content, owned managed,
+	previous snapshot.Databases) ([]snapshot.Database, error) {
+	names, err := r.chooseUnmanaged(server, content, owned)
+	if err != nil {
+		return nil, err
+	}
 	if len(names)+len(previous.List) == 0 {
 		return nil, nil
 	}
 	instance, err := server.Instance(r.ctx)
+	if err != nil {
+		return nil, err
+	}
+	comments, err := server.Comments(r.ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -159,7 +197,7 @@ func (r *snapshotRun) dumpListed(dir string, previous snapshot.Databases) ([]sna
 	// A database that has gone from the same server was dropped. One that another server lacks was lost with the first.
 	var list []snapshot.Database
 	for _, d := range previous.List {
-		if d.Instance != instance && isMissing(d, content) && owned.isUnmanaged(d.Name, content) {
+		if d.Instance != instance && isMissing(d, content) && owned.isUnmanaged(d.Name) {
 			r.reportLost(d.Name)
 			list = append(list, d)
 			names = slices.DeleteFunc(names, func(name string) bool { return name == d.Name })
@@ -170,7 +208,7 @@ func (r *snapshotRun) dumpListed(dir string, previous snapshot.Databases) ([]sna
 		if err != nil {
 			return nil, err
 		}
-		d := snapshot.Database{Name: name, HasTables: content.HasTables[name], Instance: instance}
+		d := snapshot.Database{Name: name, Comment: comments[name], HasTables: content.HasTables[name], Instance: instance}
 		d.Grantees = database.GranteesOf(name, grantees, definers)
 		brokenViews, err := sqldump.DumpUnmanaged(r.ctx, server, name, dir, content)
 		if r.ctx.Err() != nil {
@@ -198,7 +236,8 @@ func isMissing(d snapshot.Database, c *database.Content) bool {
 }
 
 func (r *snapshotRun) reportLost(name string) {
-	r.warn("database " + name + " is missing on the manager: restore it with iwx-backup restore --all, or add it to backup.exclude_databases")
+	r.warn("database " + name + " is missing on the manager: restore it with iwx-backup restore --all, " +
+		"or if it was dropped on purpose, add it to backup.exclude_databases for one snapshot")
 	r.lacks.Add(unmanagedKey, name+" (missing)")
 }
 

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"errors"
 	"path/filepath"
 	"slices"
 
@@ -28,7 +29,7 @@ func (r *Recovery) Unmanaged(name string, request sqldump.Request) error {
 		return fault.New(fault.Usage, "database %s belongs to MariaDB itself, and is in no snapshot", name)
 	}
 	if request.Dump == "" {
-		return r.unmanagedFromSnapshot(name, request, false)
+		return r.unmanagedFromSnapshot(name, request, nil)
 	}
 	if request.Dump, err = filepath.Abs(request.Dump); err != nil {
 		return err
@@ -40,7 +41,7 @@ func (r *Recovery) Unmanaged(name string, request sqldump.Request) error {
 		return err
 	}
 	here, _ := localDatabases(r.ctx, r.Server) // It only names the databases to which foreign keys may lead.
-	return r.loadUnmanaged(snapshot.Database{Name: name}, here, request)
+	return r.loadUnmanaged(snapshot.Database{Name: name}, here, request, nil)
 }
 
 // UnmanagedDumps returns the dumps of an unmanaged database, the newest first, and the repository's location.
@@ -54,8 +55,9 @@ func (r *Recovery) UnmanagedDumps(name string) (copies []snapshot.Copy, location
 }
 
 // unmanagedFromSnapshot restores an unmanaged database from the newest snapshot that has its dump. Accounts that reach it
-// only through privileges on all databases are mostly administrators, so they return only with withGlobal.
-func (r *Recovery) unmanagedFromSnapshot(name string, request sqldump.Request, withGlobal bool) error {
+// only through privileges on all databases are mostly administrators, so they return only with the
+// group of all lost databases.
+func (r *Recovery) unmanagedFromSnapshot(name string, request sqldump.Request, group *sqldump.Group) error {
 	if err := r.open(); err != nil {
 		return err
 	}
@@ -75,20 +77,35 @@ func (r *Recovery) unmanagedFromSnapshot(name string, request sqldump.Request, w
 	}
 	d := all.Find(name)
 	d.Name = name
-	d.Grantees = slices.DeleteFunc(d.Grantees, func(g database.Grantee) bool { return g.Global && !withGlobal })
+	d.Grantees = slices.DeleteFunc(d.Grantees, func(g database.Grantee) bool { return g.Global && group == nil })
+	if grants := database.Public(all.Accounts.Public).GrantsOn(name); grants != nil {
+		d.Grantees = append(d.Grantees, database.Public(grants))
+	}
+	owned, err := readManaged(r.ctx, r.Server)
+	if err != nil {
+		return err
+	}
+	var unsafe []string // A pattern can match the database of a customer too.
+	d.Grantees, unsafe = withoutGrantsOn(d.Grantees, owned.changedHands(all.Accounts))
+	if group == nil {
+		for _, grant := range unsafe {
+			r.warnOfNewOwner(grant)
+		}
+	}
 	work := r.onDisk(snapshot.Work)
 	if err := atomicfile.MkdirAll(work, 0o700); err != nil {
 		return err
 	}
 	return r.restore(work, func(stage staged) error {
 		request.Dump = stage.path(dump)
-		return r.loadUnmanaged(d, all, request)
+		return r.loadUnmanaged(d, all, request, group)
 	}, found)
 }
 
 // loadUnmanaged restores an unmanaged database from request.Dump, and reports the result. all has it and the others.
-func (r *Recovery) loadUnmanaged(d snapshot.Database, all snapshot.Databases, request sqldump.Request) error {
-	target := sqldump.Unmanaged{Name: d.Name, Grantees: d.Grantees, KeepIn: r.onDisk(snapshot.Work)}
+// group may be nil.
+func (r *Recovery) loadUnmanaged(d snapshot.Database, all snapshot.Databases, request sqldump.Request, group *sqldump.Group) error {
+	target := sqldump.Unmanaged{Name: d.Name, Comment: d.Comment, Grantees: d.Grantees, KeepIn: r.onDisk(snapshot.Work), Group: group}
 	for _, other := range all.List {
 		if other.Name != d.Name {
 			target.Siblings = append(target.Siblings, other.Name)
@@ -114,14 +131,19 @@ func (r *Recovery) loadUnmanaged(d snapshot.Database, all snapshot.Databases, re
 	return nil
 }
 
-// restoreLostUnmanaged restores the unmanaged databases that the last snapshot up to r.At knows, and the server lacks.
-// It returns their number, including those that fail.
+// restoreLostUnmanaged restores the unmanaged databases and accounts that the last snapshot up to r.At knows, and the
+// server lacks. It returns their number, including those that fail.
 func (r *Recovery) restoreLostUnmanaged() (int, error) {
 	known, err := r.knownDatabases()
-	if err != nil || len(known.List) == 0 {
+	if err != nil || len(known.List) == 0 && known.Accounts.IsEmpty() {
 		return 0, err
 	}
-	content, err := database.AtSocket(r.Server).Read(r.ctx)
+	server := database.AtSocket(r.Server)
+	content, err := server.Read(r.ctx)
+	if errors.Is(err, database.ErrAbsent) && len(known.List) == 0 {
+		r.Warnf("the database accounts in the snapshot were not restored: %s", fault.Message(err))
+		return 0, nil
+	}
 	if err != nil {
 		return 0, fault.Errorf("cannot restore the databases that iwx did not create: %w", err)
 	}
@@ -130,14 +152,29 @@ func (r *Recovery) restoreLostUnmanaged() (int, error) {
 		return 0, err
 	}
 	var failed fault.List
-	lost := 0
+	lost, laterGrants, err := r.restoreLostAccounts(known.Accounts, server, content, owned)
+	failed.Add(err)
+	var group sqldump.Group
 	for _, d := range known.List {
-		if !isMissing(d, content) || !owned.isUnmanaged(d.Name, content) || isExcluded(r.Server, d.Name) || r.ctx.Err() != nil {
+		if !isMissing(d, content) || !owned.isUnmanaged(d.Name) || isExcluded(r.Server, d.Name) || r.ctx.Err() != nil {
 			continue
 		}
 		lost++
-		err := r.unmanagedFromSnapshot(d.Name, sqldump.Request{}, true)
+		err := r.unmanagedFromSnapshot(d.Name, sqldump.Request{}, &group)
 		failed.Add(fault.Wrap(err, "database %s", d.Name))
+	}
+	if r.DryRun || r.ctx.Err() != nil {
+		failed.Add(r.ctx.Err())
+		return lost, failed.Join()
+	}
+	warnings, err := group.Finish(r.ctx)
+	r.WarnAll(warnings)
+	failed.Add(err)
+	warnings, err = server.RunGrants(r.ctx, laterGrants)
+	r.WarnAll(warnings)
+	failed.Add(err)
+	if lost > 0 || len(r.replaced) > 0 {
+		failed.Add(r.reportMissingGrants(known.Accounts, server, owned))
 	}
 	return lost, failed.Join()
 }
