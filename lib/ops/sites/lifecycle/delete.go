@@ -4,6 +4,7 @@ package lifecycle
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -119,19 +120,20 @@ func (d *Deletion) planUser(ctx context.Context, going []*site.Site, chosen map[
 		return nil
 	}
 	d.staying = append(d.staying, going[0])
+	owners, needed, err := d.findNeeded(ctx, going, remaining)
+	if err != nil {
+		return err
+	}
 	var keeping plan.Steps
 	for i, s := range going {
-		owners, err := sites.Owners(ctx, server, s)
-		if err != nil && d.options.Purge && s.Database != "" {
-			return fault.Hint(fault.Errorf("cannot tell whether another site uses database %s: %w", s.Database, err), "to keep a last dump of it, omit --purge")
-		}
-		if err != nil {
-			server.Warnf("cannot tell which files and databases belong to %s: %s", s.Domain, err)
-			owners = &ownership.Map{}
-		}
 		isPresent := slices.ContainsFunc(d.rows, func(row state.SiteRow) bool { return row.Domain == s.Domain && !row.Deleted })
+		if d.options.Purge && isPresent {
+			if err := checkPurge(server, owners, s, remaining); err != nil {
+				return err
+			}
+		}
 		switch {
-		case owners.NeededBy(s.Database, remaining) == nil:
+		case !slices.Contains(needed, s.Database):
 		case isPresent:
 			d.leaving = append(d.leaving, s.Domain)
 			keeping.Add("keep", "database", s.Database, "another site uses it too")
@@ -150,6 +152,27 @@ func (d *Deletion) planUser(ctx context.Context, going []*site.Site, chosen map[
 	}
 	d.Steps = slices.Concat(d.Steps, deletionSteps(going, remaining, d.options.Purge), keeping)
 	return nil
+}
+
+// findNeeded returns the owners of a user's files, and the databases that its remaining sites need. If it cannot tell, it
+// fails for a purge, and otherwise warns.
+func (d *Deletion) findNeeded(ctx context.Context, going, remaining []*site.Site) (*ownership.Map, []string, error) {
+	server := d.editor.Server
+	owners, filesErr := ownership.Find(ctx, server.Root, slices.Concat(going, remaining), "")
+	if filesErr != nil {
+		owners = &ownership.Map{}
+	}
+	needed, databasesErr := neededDatabases(ctx, server, owners, going, remaining)
+	err := errors.Join(filesErr, databasesErr)
+	if err == nil {
+		return owners, needed, nil
+	}
+	err = fault.Errorf("cannot tell what the other sites of user %s use: %w", going[0].User, err)
+	if d.options.Purge {
+		return nil, nil, fault.Hint(err, "to keep the files and a last dump of each database, omit --purge")
+	}
+	server.Warnf("%s", fault.Message(err))
+	return owners, needed, nil
 }
 
 // deletionSteps lists what goes with some sites of one user, who keeps the remaining ones.

@@ -156,12 +156,18 @@ func (v *view) search(ctx context.Context, settled *Map) error {
 			if word = expand.Replace(word); !path.IsAbs(word) {
 				word = cmp.Or(p.Directory, v.Site.RelativeRoot()) + "/" + word
 			}
+			v.noteUse(word, true)
 			v.follow(settled, word)
 		}
+		if p.Directory != "" {
+			v.noteUse(p.Directory, false)
+		}
 		if p.EnvFile != "" {
+			v.noteUse(p.EnvFile, false)
 			v.follow(settled, p.EnvFile)
 		}
 		for _, static := range p.StaticDirectories() {
+			v.noteUse(static.Directory, false)
 			v.follow(settled, static.Directory)
 		}
 	}
@@ -204,6 +210,7 @@ var (
 // errors. They are often hidden in the home, so their content has to show that they are nothing else.
 func (v *view) claimPasswordFiles(settled *Map, root *os.Root, htaccess []byte) {
 	for _, m := range passwordDirective().FindAllSubmatch(htaccess, -1) {
+		v.noteUse(string(m[1]), false)
 		target, _ := v.Resolve(string(m[1]))
 		if !IsContent(target) || settled.Of(v.Site, target) != Unassigned {
 			continue
@@ -230,7 +237,9 @@ func (v *view) read(settled *Map, name string, text []byte) {
 			continue // the regular expression is much slower
 		}
 		for _, m := range included().FindAllStringSubmatch(string(line), -1) {
-			target, _ := v.Resolve(pathInPHP(name, m[1], m[2]))
+			loaded := pathInPHP(name, m[1], m[2])
+			v.noteUse(loaded, true)
+			target, _ := v.Resolve(loaded)
 			v.mention(name, target)
 			if target != "" && !settled.isOfOthers(v.Site, target) {
 				v.follow(settled, target)
@@ -301,6 +310,7 @@ func (v *view) mention(file, target string) {
 
 // followLink is follow for a symbolic link. It notes one that leads into another site, which it cannot claim.
 func (v *view) followLink(settled *Map, name string) {
+	v.noteUse(name, false)
 	v.follow(settled, name)
 	target, _ := v.Resolve(name)
 	if target != "" && v.Has(target) && settled.isOfOthers(v.Site, target) {

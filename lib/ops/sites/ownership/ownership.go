@@ -96,12 +96,13 @@ type Map struct {
 	unassigned       []string
 	links            map[string]string // the targets of the symbolic links that made no claim
 	mentions         map[string]string // a file of the leaving site that names a path, by that path
+	uses             map[Use]bool
 }
 
 func newMap(sites []*site.Site) *Map {
 	return &Map{
 		paths: claims{}, databases: claims{}, all: site.AllDatabases(sites),
-		links: map[string]string{}, mentions: map[string]string{},
+		links: map[string]string{}, mentions: map[string]string{}, uses: map[Use]bool{},
 	}
 }
 
