@@ -227,6 +227,9 @@ func (m *Split) list() error {
 	if err := m.checkKeepsWorking(unadaptable); err != nil {
 		return err
 	}
+	if err := m.checkDependencies(); err != nil {
+		return err
+	}
 
 	m.Steps = slices.Concat(
 		leftoverSteps(m.leftover),

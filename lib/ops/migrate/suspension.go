@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/database"
 	"iwx/lib/ops/sites/lifecycle"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
@@ -45,6 +46,44 @@ func (m *Split) checkKeepsWorking(unadaptable []string) error {
 			"move them from the shared crontab to the site's own: iwx-site cron set --own "+s.Domain+" FILE")
 	}
 	return nil
+}
+
+// checkDependencies fails if the split would break a view or a stored program that reaches into another database,
+// unless the site stays suspended anyway.
+func (m *Split) checkDependencies() error {
+	s := m.site
+	if staysSuspended(s) {
+		return nil
+	}
+	all := site.AllDatabases(append([]*site.Site{s}, m.others...))
+	dependencies, err := database.Dependencies(m.ctx, m.server, database.Names(all))
+	if err != nil {
+		return err
+	}
+	broken := brokenDependencies(m.selection, dependencies)
+	if len(broken) == 0 {
+		return nil
+	}
+	err = fault.New(fault.Failed, "these would stop working once site %s has its own copies of its databases: %s",
+		s.Domain, human.JoinAtMost(broken, 10))
+	return fault.Hint(err, "drop them, or change them to use only their own database\n"+
+		"or suspend the site first, and correct them after the split: iwx-site suspend %s", s.Domain)
+}
+
+// brokenDependencies describes the dependencies that a split cuts: a copy cannot reach any other database by its old
+// name, and the original of the site's own database is no longer updated.
+func brokenDependencies(selection *ownership.Selection, dependencies []database.Dependency) (broken []string) {
+	parts := map[string]ownership.Part{}
+	for _, part := range selection.Databases {
+		parts[part.Name] = part
+	}
+	for _, dependency := range dependencies {
+		from, to := parts[dependency.Database], parts[dependency.Needs]
+		if from.Taken || from.Relation != ownership.Former && to.Taken && to.Relation == ownership.Own {
+			broken = append(broken, dependency.String())
+		}
+	}
+	return broken
 }
 
 // leftBehind describes what a site uses and its selection lacks, and returns the flags that add it.
