@@ -2,7 +2,14 @@ package site
 
 import "slices"
 
-// The cron jobs and workers of an imported site wait for the administrator, because the old server still runs them.
+// The cron jobs, workers and database events of an imported site wait for the administrator, because the old server still
+// runs them.
+
+// An Event is a scheduled event in a database.
+type Event struct {
+	Database string `json:"database"`
+	Name     string `json:"name"`
+}
 
 // HoldJobs keeps the site's own crontab and its workers from running. With shared, that includes its user's crontab.
 func (s *Site) HoldJobs(shared bool) {
@@ -21,11 +28,14 @@ func (s *Site) HoldJobs(shared bool) {
 
 // HasHeldJobs reports whether the site has anything that StartJobs would start.
 func (s *Site) HasHeldJobs() bool {
+	if len(s.HeldEvents) > 0 {
+		return true
+	}
 	isHeld := func(p Program) bool { return p.Stopped && slices.Contains(s.HeldWorkers, p.Name) }
 	return s.CrontabHeld && s.Crontab != "" || s.OwnCrontabHeld && s.OwnCrontab != "" || slices.ContainsFunc(s.Programs, isHeld)
 }
 
-// StartJobs undoes HoldJobs.
+// StartJobs undoes HoldJobs, and forgets the held events. The caller has to enable those.
 func (s *Site) StartJobs() {
 	s.Programs = slices.Clone(s.Programs)
 	for i, p := range s.Programs {
@@ -34,4 +44,5 @@ func (s *Site) StartJobs() {
 		}
 	}
 	s.CrontabHeld, s.OwnCrontabHeld, s.HeldWorkers = false, false, nil
+	s.HeldEvents = nil
 }

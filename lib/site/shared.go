@@ -23,7 +23,8 @@ type Account struct {
 	Password string   `json:"sftp_password,omitempty"` // for SFTP, as in shadow(5); "" for none
 
 	UserSettings
-	CrontabHeld bool `json:"crontab_held,omitempty"` // see Site.HoldJobs
+	CrontabHeld bool    `json:"crontab_held,omitempty"` // see Site.HoldJobs
+	HeldEvents  []Event `json:"held_events,omitempty"`  // enabled in their dumps, and disabled by the import
 
 	InForce Limits `json:"limits_in_force,omitzero"` // Limits, with the defaults at the time of the last change
 

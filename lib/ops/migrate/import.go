@@ -97,6 +97,8 @@ type run struct {
 
 	foreseen *answers.Finding // why a copy was suspended before its files were replaced; may be nil
 
+	events map[string][]sqldump.Event // the events to disable, by database; only for an import
+
 	original  *site.Site // the site that is cloned
 	mailStage *snapshot.Stage
 	replaced  string // the directory with the files that a refresh has replaced
@@ -234,6 +236,9 @@ func (r *run) plan(x *accounts.Executor) error {
 	if err == nil && r.op == reconcile.Import {
 		err = r.relocate(user, a.Before)
 	}
+	if err == nil && r.op == reconcile.Import {
+		a.HeldEvents, err = r.holdEvents(a.Before)
+	}
 	request := reconcile.Request{Op: r.op, Have: catalog.Adopt(have, r.Domains()), Want: r.Account, Private: r.private}
 	if err == nil {
 		err = x.Sites.Fit(request, r.size)
@@ -278,6 +283,11 @@ func (r *run) earlierUser(origin string) (string, error) {
 func (r *run) execute() error {
 	if err := r.stageMail(); err != nil { // before the lock: it may copy everything to another disk
 		return err
+	}
+	if r.op == reconcile.Import && !r.DryRun {
+		if err := r.findEvents(); err != nil {
+			return err
+		}
 	}
 	x, err := accounts.Begin(r.ctx, r.server, r.Options.Options)
 	if err != nil {
@@ -355,7 +365,7 @@ func (r *run) loadDatabases(ctx context.Context) error {
 			return fault.Errorf("database %s: %w", of.Name, err)
 		}
 	}
-	return nil
+	return r.forgetPausedEvents(ctx)
 }
 
 func (r *run) loadDatabase(ctx context.Context, server *database.Server, of *site.Database, collation string) error {
@@ -369,6 +379,13 @@ func (r *run) loadDatabase(ctx context.Context, server *database.Server, of *sit
 	}
 	defer file.Close()
 	defer r.server.AnnounceIfSlow("load database " + of.Name)()
+	if events := r.events[name]; len(events) > 0 {
+		file, err = r.withEventsDisabled(ctx, file, events)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+	}
 	kept, err := sqldump.Load(ctx, server, of, sqldump.Foreign{File: file, Of: name, Replace: true, Collation: collation, Warnf: r.Skip}, r.server.Now())
 	if err != nil {
 		return err

@@ -69,7 +69,11 @@ func (r *run) list() {
 		}
 	}
 	if slices.ContainsFunc(r.result.Sites, (*site.Site).HasHeldJobs) && !r.DryRun {
-		r.result.Notes = append(r.result.Notes, "its cron jobs and workers wait; once the old server no longer runs them: iwx-account start-jobs "+user.User)
+		jobs := "cron jobs and workers"
+		if len(user.HeldEvents) > 0 {
+			jobs = "cron jobs, workers and database events"
+		}
+		r.result.Notes = append(r.result.Notes, "its "+jobs+" wait; once the old server no longer runs them: iwx-account start-jobs "+user.User)
 	}
 	r.listDifferences(created)
 }

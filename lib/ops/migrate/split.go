@@ -154,6 +154,7 @@ func (m *Split) replaceWithClone(domain, provisional string, w await.Flags) erro
 	moved.AccountSuspended = row.AccountSuspended
 	moved.SetSuspended(clone.Suspended || row.OwnSettings().Suspended && !row.SuspendedForSplit)
 	moved.OwnCrontabHeld, moved.HeldWorkers = row.OwnCrontabHeld, row.HeldWorkers
+	moved.HeldEvents = movedEvents(row.HeldEvents, m.databaseNames())
 	moved.OwnCrontab = string(movesOf(ownership.Tree{Site: &row.Site, Root: m.server.Root}, moved.Dir).apply([]byte(row.OwnCrontab)))
 	moved.Programs = lists.Map(moved.Programs, func(p site.Program) site.Program { // The clone's workers are all stopped.
 		p.Stopped = slices.ContainsFunc(row.Programs, func(old site.Program) bool { return old.Name == p.Name && old.Stopped })

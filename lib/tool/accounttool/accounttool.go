@@ -44,7 +44,7 @@ type grammar struct {
 	Grant   grantVerb   `cmd:"" help:"Let an account's sites send signed mail as a domain that it does not own."`
 	Revoke  revokeVerb  `cmd:"" help:"Revoke an account's grant to send as a domain."`
 
-	StartJobs startJobsVerb `cmd:"" help:"Start the cron jobs and workers of an imported account."`
+	StartJobs startJobsVerb `cmd:"" help:"Start the cron jobs, workers and database events of an imported account."`
 }
 
 // ProvideServer opens this server for verbs that take it, see cli.Tool.

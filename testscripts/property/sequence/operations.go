@@ -348,7 +348,7 @@ func (r *run) exportAndImport() {
 	}
 	must("test ! -e %s", home(user))
 	r.do("iwx-site import --archive account.tar --yes")
-	must("iwx-account start-jobs %s", user)
+	r.do("iwx-account start-jobs %s", user)
 	r.checkBack(before, "dns_providers", "dnssec_keys", "mail_grants")
 	if names := slices.Concat(r.now.names(user, "dns_providers"), r.now.names(user, "dnssec_keys")); names != nil {
 		failf("an import has brought the provider logins or DNSSEC keys of %s", names)

@@ -42,6 +42,8 @@ type Account struct {
 
 	Sites []*site.Site // the sites that After describes; Plan.Account sets this
 	moved []string     // the aliases that pass from one of them to another
+
+	HeldEvents []site.Event // for an import: the events that wait afterwards
 }
 
 // sourceOfFiles returns a site with the programs and the document root that it has in the description, if its files are
@@ -156,6 +158,9 @@ func (p *Plan) describedSite(a *Account, described archive.Site) error {
 	s.Databases = slices.DeleteFunc(s.Databases, a.isOfDeletedSite)
 	if had == nil && a.Op == reconcile.Import {
 		s.HoldJobs(len(others) == 0)
+	}
+	if a.Op == reconcile.Import {
+		s.HeldEvents = a.HeldEvents
 	}
 	had = cmp.Or(had, &archive.Site{})
 	if s.Origin = cmp.Or(a.Origin, s.Origin); had.Database != "" && s.Database == "" {

@@ -55,7 +55,7 @@ func HeldJobConditions(ctx context.Context, server *local.Server) ([]condition.C
 	}
 	return []condition.Condition{{
 		Kind: condition.KindCron, State: "waiting", Advice: true,
-		Detail: "the cron jobs and workers of " + human.JoinAtMost(users, 5) +
+		Detail: "the cron jobs, workers and database events of " + human.JoinAtMost(users, 5) +
 			" have not run since the import; once the old server no longer runs them: iwx-account start-jobs " + users[0],
 	}}, err
 }
