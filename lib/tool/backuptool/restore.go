@@ -83,7 +83,8 @@ func switchText(name string, set bool) string {
 func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recovery) error {
 	switch {
 	case v.All:
-		return errors.Join(r.All(v.Mail), v.finish(c, server, r, func(*site.Site) bool { return true }))
+		err := r.All(v.Mail)
+		return errors.Join(err, v.finishAll(c, server, r))
 	case v.MailDomain != "":
 		domain, err := site.ParseDomain(v.MailDomain)
 		if err != nil {
@@ -184,6 +185,18 @@ func (v *Restore) finish(c *cli.Context, server *local.Server, r *backup.Recover
 	}
 	err := cascade.AfterExchange(c, server, r.Exchanged)
 	return errors.Join(err, cascade.Purge(c, server, func(s *site.Site) bool { return changed(s) && !r.Exchanged(s) }))
+}
+
+// finishAll is finish for all sites. A restored manager cannot queue their restart until its nodes are back or deleted. That
+// is no failure after a disaster, when no server runs the sites yet.
+func (v *Restore) finishAll(c *cli.Context, server *local.Server, r *backup.Recovery) error {
+	err := v.finish(c, server, r, func(*site.Site) bool { return true })
+	if err == nil || fault.CodeOf(server.Store.MayAppend(c)) != fault.Busy {
+		return err
+	}
+	server.Notef("the sites were not restarted, because some nodes have not connected to this manager yet")
+	server.Hint("if those return, restart each restored site: iwx-site restart DOMAIN")
+	return nil
 }
 
 // ofUser selects the sites that have the same user as s, and can therefore share its files and databases.
