@@ -63,12 +63,11 @@ type Column[T any] struct {
 	Wrap         bool        // a text to show in full: wrapped, or on lines below its row, if the terminal is too narrow
 	OmitIfNarrow bool        // left out if the terminal is too narrow
 	OmitIfEmpty  bool        // left out of a person's table in which no row has it, unless -o asks
-	Legacy       bool        // of an earlier version, and replaced since: only in JSON, and where -o asks
 }
 
 // Table describes how to print things of one kind: for people, for -H, for -o and in JSON.
 //
-// JSON is one object: "version", which is 1 and rises when a field is removed or changes its
+// JSON is one object: "version", which is 1 and rises when a field that is not deprecated is removed or changes its
 // meaning, and the rows under Plural or the record under Singular.
 type Table[T any] struct {
 	Singular, Plural string // "node", "nodes"
@@ -176,10 +175,10 @@ type line struct {
 }
 
 // selectColumns returns the columns that -o names, or else the default ones: all for JSON; otherwise all
-// but the Legacy and Detail columns. record includes the Detail columns, for showing a single item.
+// but the Detail columns. record includes those too, for showing a single item.
 func (t Table[T]) selectColumns(o Output, record bool) ([]Column[T], error) {
 	if len(o.Columns) == 0 {
-		return slices.DeleteFunc(slices.Clone(t.Columns), func(col Column[T]) bool { return !o.JSON && (col.Legacy || !record && col.Detail) }), nil
+		return slices.DeleteFunc(slices.Clone(t.Columns), func(col Column[T]) bool { return !o.JSON && !record && col.Detail }), nil
 	}
 	var chosen []Column[T]
 	for _, name := range o.Columns {

@@ -118,11 +118,11 @@ func TestJSONOfEveryColumn(t *testing.T) {
 	}
 }
 
-// TestFormerColumn: a column of an earlier version is only in JSON, and where -o asks.
-func TestFormerColumn(t *testing.T) {
+// TestDetailColumn: a detail column is only in JSON, in a record, and where -o asks.
+func TestDetailColumn(t *testing.T) {
 	table := Table[int]{Singular: "n", Plural: "ns", Fields: map[string]any{"olds": []int{2}}, Columns: []Column[int]{
 		{Name: "new", Value: func(n int) any { return n }},
-		{Name: "old", Value: func(n int) any { return n }, Legacy: true},
+		{Name: "old", Value: func(n int) any { return n }, Detail: true},
 	}}
 	for _, tt := range []struct {
 		o    Output
@@ -139,7 +139,7 @@ func TestFormerColumn(t *testing.T) {
 		}
 	}
 	var b strings.Builder
-	if err := table.Show(sampleContext(&b), Output{NoHeader: true}, 1); err != nil || b.String() != "1\n" {
+	if err := table.Show(sampleContext(&b), Output{NoHeader: true}, 1); err != nil || b.String() != "1\t1\n" {
 		t.Errorf("record: %v, %q", err, b.String())
 	}
 }

@@ -55,7 +55,7 @@ func reporter(t *testing.T, least int, check func(string) (int, []string)) func(
 func TestCommandsInTheManual(t *testing.T) {
 	tools := parsers(t)
 	mentions, example := reporter(t, 400, tools.CheckMentions), reporter(t, 200, tools.CheckExample)
-	exempt := regexp.MustCompile(`(?s)\.Sh FORMER NAMES.*?\n\.Sh |(?m:^ *\|[^\n]*  \|$|^\.(It )?(Xr|Nm) [^\n]*)`) // also the diagrams
+	exempt := regexp.MustCompile(`(?s)\.Ss Replace former names.*?\n\.Ss |(?m:^ *\|[^\n]*  \|$|^\.(It )?(Xr|Nm) [^\n]*)`) // also the diagrams
 	prompt := regexp.MustCompile(`(?m)^(?:\.Dl (?:\w*[#$] )?| *\w*[#$] )(.*)`)
 	names, _ := filepath.Glob(pagesDir + "/*")
 	names = append(names, "../../README.md", "../../CONTRIBUTING.md", "../../testscripts/README.md")
@@ -99,7 +99,7 @@ func TestCommandsInHints(t *testing.T) {
 func TestWrongCommandsInTextsAreFound(t *testing.T) {
 	tools := parsers(t)
 	for _, text := range []string{
-		"run iwx-node lst", "iwx-site " + "recover --all", "iwx-node list, then iwx-node show %s --jsno", "iwx-site top --lines 3",
+		"run iwx-node lst", "iwx-backup " + "recover --all", "iwx-node list, then iwx-node show %s --jsno", "iwx-site top --lines 3",
 	} {
 		if _, problems := tools.CheckMentions(text); len(problems) != 1 {
 			t.Errorf("%s: %q", text, problems)

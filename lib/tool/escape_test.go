@@ -32,7 +32,8 @@ func looks() map[string][][]string {
 		"iwx-node":          {{"list", "--all"}, {"status"}, {"show", "web1"}, {"token", "list"}},
 		"iwx-queue":         {{"list", "--all"}, {"show", "1"}, {"status"}, {"history"}, {"log"}},
 		"iwx-lb":            {{"status"}, {"list"}, {"vip", "list"}},
-		"iwx-site":          {{"list"}, {"show", "example.org"}, {"check"}, {"dns", "list"}},
+		"iwx-site":          {{"list"}, {"show", "example.org"}, {"check"}},
+		"iwx-dns":           {{"list"}},
 		"iwx-cluster-setup": {{"status"}},
 	}
 }

@@ -100,9 +100,9 @@ func TestVerbsThatWaitTakeWaitTimeout(t *testing.T) {
 }
 
 func TestOnlyVerbsThatReadSkipTheJournal(t *testing.T) {
-	const reading = "list show status get log history diff top traffic check preflight probe wait bans queue failures backups records"
+	const reading = "list show status get log history diff top traffic check preflight probe wait bans queue failures records"
 	others := []string{
-		"iwx-dns export", "iwx-site dns export", "iwx-lb export", // They print no customer's data.
+		"iwx-dns export", "iwx-lb export", // They print no customer's data.
 		"iwx-site apply", "iwx-queue install", "iwx-queue unpack", "iwx-node alert failed", // Only iwx runs them.
 	}
 	eachVerb(t, func(_ string, verb *kong.Node) {
@@ -165,7 +165,7 @@ func TestTextsAreClassified(t *testing.T) {
 // knowsKind reports whether the code that completes for a verb mentions a kind outside of a tag.
 func knowsKind(t *testing.T, verb *kong.Node, kind string) bool {
 	files, _ := filepath.Glob(filepath.Base(verb.Target.Type().PkgPath()) + "/*.go")
-	return slices.ContainsFunc(append(files, "view/complete.go", "dnsverbs/complete.go"), func(name string) bool {
+	return slices.ContainsFunc(append(files, "view/complete.go"), func(name string) bool {
 		_, code, _ := strings.Cut(strings.ToLower(string(file(t, name))), "\nfunc complete")
 		return isOneOf(kind, "file dir user group column") || strings.Contains(code, ` "`+kind+`"`) || strings.Contains(code, "\t\""+kind+`"`)
 	})

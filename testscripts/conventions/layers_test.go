@@ -78,7 +78,7 @@ func layers() [][]string {
 		// Prometheus
 		{"lib/ops/metrics"},
 		// the tools
-		{"lib/tool/view", "lib/tool/preview", "lib/tool/launch", "lib/tool/dnsverbs", "lib/tool/accounttool", "lib/tool/backuptool", "lib/tool/databasetool", "lib/tool/standbytool", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/relaytool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/sitedtool", "lib/tool/mailtool", "lib/tool/metricstool"},
+		{"lib/tool/view", "lib/tool/preview", "lib/tool/launch", "lib/tool/accounttool", "lib/tool/backuptool", "lib/tool/databasetool", "lib/tool/standbytool", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/relaytool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/sitedtool", "lib/tool/mailtool", "lib/tool/metricstool"},
 		// the programs
 		{"cmd/iwx-account", "cmd/iwx-acme", "cmd/iwx-api", "cmd/iwx-attempt", "cmd/iwx-backup", "cmd/iwx-cluster-setup", "cmd/iwx-database", "cmd/iwx-standby", "cmd/iwx-dns", "cmd/iwx-job", "cmd/iwx-lb", "cmd/iwx-mail", "cmd/iwx-metrics", "cmd/iwx-node", "cmd/iwx-queue", "cmd/iwx-queued", "cmd/iwx-relay", "cmd/iwx-site", "cmd/iwx-sited"},
 	}
@@ -175,15 +175,6 @@ func isTool(pkg string) bool {
 	return strings.HasPrefix(pkg, "lib/tool/") && strings.HasSuffix(pkg, "tool")
 }
 
-// formerHome maps a tool to the one in which its verbs were released. That one imports it, to keep the old spellings.
-func formerHome() map[string]string {
-	return map[string]string{
-		"lib/tool/backuptool":   "lib/tool/sitetool",
-		"lib/tool/databasetool": "lib/tool/sitetool",
-		"lib/tool/standbytool":  "lib/tool/setuptool",
-	}
-}
-
 func badImports(s source, place map[string]int) (list []string) {
 	for _, spec := range s.file.Imports {
 		name, _ := strconv.Unquote(spec.Path.Value)
@@ -191,7 +182,7 @@ func badImports(s source, place map[string]int) (list []string) {
 			at, known := place[own]
 			if !known || at >= place[s.pkg()] {
 				list = append(list, fmt.Sprintf("%s imports %s, which is not below it", s.name, own))
-			} else if isTool(own) && !strings.HasPrefix(s.name, "cmd/") && formerHome()[own] != s.pkg() {
+			} else if isTool(own) && !strings.HasPrefix(s.name, "cmd/") {
 				list = append(list, fmt.Sprintf("%s imports the tool %s", s.name, own))
 			}
 		}
@@ -309,7 +300,7 @@ func TestBreachesAreFound(t *testing.T) {
 		{"lib/queue/a.go", `package queue; import "iwx/lib/cluster/replay"`, "lib/queue/a.go imports lib/cluster/replay, which is not below it"},
 		{"lib/queue/a.go", `package queue; import "iwx/lib/unlisted"`, "lib/queue/a.go imports lib/unlisted, which is not below it"},
 		{"lib/tool/sitetool/a.go", `package sitetool; import "iwx/lib/tool/dnstool"`, "lib/tool/sitetool/a.go imports the tool lib/tool/dnstool"},
-		{"lib/queued/a.go", `package queued; import "iwx/lib/tool/dnsverbs"`, "lib/queued/a.go imports lib/tool/dnsverbs, which is not below it"},
+		{"lib/queued/a.go", `package queued; import "iwx/lib/tool/view"`, "lib/queued/a.go imports lib/tool/view, which is not below it"},
 		{"lib/unlisted/a.go", `package unlisted`, "lib/unlisted is not in the order of packages"},
 		{"lib/state/helpers/a.go", `package helpers`, "lib/state/helpers is not in the order of packages\nlib/state/helpers says nothing about what is in it"},
 		{"lib/queue/a.go", `package queue; import "github.com/alecthomas/kong"`, "lib/queue/a.go imports github.com/alecthomas/kong, which is for lib/cli alone"},

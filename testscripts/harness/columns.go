@@ -41,9 +41,15 @@ func recordColumns(ts *testscript.TestScript, neg bool, args []string) {
 	for command := range strings.Lines(ts.ReadFile(args[0])) {
 		fields, err := firstRowFields(table(ts, command, "--json"))
 		ts.Check(err)
+		fields = slices.DeleteFunc(fields, isRemovedField)
 		paragraphs = append(paragraphs, command+"("+strings.Join(fields, ") (")+")")
 	}
 	ts.Check(os.WriteFile(ts.MkAbs(args[1]), []byte(strings.Join(paragraphs, "\n\n")), 0o644))
+}
+
+// isRemovedField reports whether iwx-upgrade(7) lists a JSON field of the releases as removed.
+func isRemovedField(name string) bool {
+	return slices.Contains([]string{"age", "mounts", "problems", "profile_items", "site_faults"}, name)
 }
 
 // table returns the output of a command. It ignores the exit code, since a status may exit with 3.

@@ -7,7 +7,7 @@
 //	$MGR, $MGR2        quorum IP and own address of the manager
 //	$N1 $N2 $N3        addresses of three nodes
 //	$M $W1 $W2 $W3     root directories: manager, nodes web1, web2, web3
-//	$WAIT              how long to wait for an event, for --timeout
+//	$WAIT              how long to wait for an event, for --wait-timeout
 //
 // and these commands beside the tools and testscript's own:
 //

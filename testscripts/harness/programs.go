@@ -67,7 +67,7 @@ func Main(m *testing.M) {
 	commands["iwx-acme"] = func() { os.Exit(cli.Main(acmetool.Tool(), os.Args[1:], os.Stdin, os.Stdout, os.Stderr)) }
 	commands["promote-on-one-thread"] = func() { // strace(1) counts by thread
 		runtime.LockOSThread()
-		os.Exit(cli.Main(setuptool.Tool(), os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
+		os.Exit(cli.Main(standbytool.Tool(), os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 	}
 	commands["roundtrip"] = func() { roundtrip.Main(os.Args[1:]) }
 	commands["sequence"] = func() { sequence.Main(os.Args[1:]) }

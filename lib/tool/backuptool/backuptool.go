@@ -31,13 +31,13 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Create  Create      `cmd:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
-	List    List        `cmd:"" journal:"no" help:"List all snapshots, or those that contain a site."`
+	Create  createVerb  `cmd:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
+	List    listVerb    `cmd:"" journal:"no" help:"List all snapshots, or those that contain a site."`
 	Diff    diffVerb    `cmd:"" journal:"no" help:"List the files of a site that changed between two snapshots."`
-	Restore Restore     `cmd:"" help:"Restore sites, databases or mail from a snapshot."`
+	Restore restoreVerb `cmd:"" help:"Restore sites, databases or mail from a snapshot."`
 	Keep    keepVerb    `cmd:"" help:"Name a snapshot, and keep it until it is released."`
 	Release releaseVerb `cmd:"" help:"Let a kept snapshot expire like the others."`
-	Verify  Verify      `cmd:"" help:"Check that the snapshots can be restored, and repair damage."`
+	Verify  verifyVerb  `cmd:"" help:"Check that the snapshots can be restored, and repair damage."`
 }
 
 // ProvideServer opens this server for verbs that take it, see cli.Tool.

@@ -6,31 +6,21 @@ import (
 	"iwx/lib/ops/backup"
 )
 
-// Create is iwx-backup create.
-type Create struct {
+type createVerb struct {
 	IfConfigured bool   `help:"Without a repository, dump the databases and succeed, as the hourly timer does."`
 	Keep         string `placeholder:"NAME" help:"Name the snapshot, and keep it until it is released."`
 }
 
 // Run takes a snapshot.
-func (v *Create) Run(c *cli.Context, server *local.Server) error {
+func (v *createVerb) Run(c *cli.Context, server *local.Server) error {
 	return backup.Snapshot(c, server, v.IfConfigured, v.Keep)
 }
 
-// Snapshot is iwx-site snapshot, the former spelling of create --if-configured.
-type Snapshot struct{}
-
-// Run takes a snapshot if there is a repository.
-func (*Snapshot) Run(c *cli.Context, server *local.Server) error {
-	return backup.Snapshot(c, server, true, "")
-}
-
-// Verify is iwx-backup verify.
-type Verify struct {
+type verifyVerb struct {
 	Daily bool `help:"Verify only today's portion of the data, as the nightly timer does; 28 runs cover everything."`
 }
 
 // Run verifies the snapshots.
-func (v *Verify) Run(c *cli.Context, server *local.Server) error {
+func (v *verifyVerb) Run(c *cli.Context, server *local.Server) error {
 	return backup.Verify(c, server, v.Daily)
 }

@@ -12,8 +12,7 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// List is iwx-backup list.
-type List struct {
+type listVerb struct {
 	cli.Output
 	Path string `placeholder:"PATH" help:"List only the copies of this file or directory, relative to the site's directory."`
 	User string `placeholder:"NAME" complete:"user" help:"Look in this user's home directory, even if it belonged to another site."`
@@ -24,7 +23,7 @@ type List struct {
 }
 
 // Run lists all snapshots, or those that have files of the site.
-func (v *List) Run(c *cli.Context, server *local.Server) error {
+func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 	if v.DatabaseName != "" {
 		return v.listDumps(c, server)
 	}
@@ -65,7 +64,7 @@ func (v *List) Run(c *cli.Context, server *local.Server) error {
 }
 
 // listDumps lists the snapshots that have a database which belongs to no site.
-func (v *List) listDumps(c *cli.Context, server *local.Server) error {
+func (v *listVerb) listDumps(c *cli.Context, server *local.Server) error {
 	if v.Domain+v.Path+v.User != "" {
 		return fault.Hint(fault.New(fault.Usage, "--database-name cannot be combined with a site, --path or --user"),
 			"for the database of a site: iwx-backup list DOMAIN --path database.sql")
@@ -83,7 +82,7 @@ func (v *List) listDumps(c *cli.Context, server *local.Server) error {
 	}}.Write(c, v.Output, copies)
 }
 
-func (v *List) listAll(c *cli.Context, server *local.Server) error {
+func (v *listVerb) listAll(c *cli.Context, server *local.Server) error {
 	if v.Path+v.User != "" {
 		return fault.Hint(fault.New(fault.Usage, "--path and --user require a site"), "iwx-backup list DOMAIN --path PATH")
 	}

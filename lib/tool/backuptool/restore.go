@@ -21,8 +21,7 @@ import (
 	"iwx/lib/sys/input"
 )
 
-// Restore is iwx-backup restore.
-type Restore struct {
+type restoreVerb struct {
 	All          bool     `help:"Restore all sites, databases and mailboxes that are missing."`
 	Mail         bool     `help:"Restore missing and deleted messages in all mailboxes."`
 	Mailbox      string   `placeholder:"ADDRESS" complete:"mailbox" help:"Restore missing and deleted messages in this mailbox."`
@@ -44,7 +43,7 @@ type Restore struct {
 }
 
 // Run restores one site or a part of it, everything that is missing, or mail.
-func (v *Restore) Run(c *cli.Context, server *local.Server) (err error) {
+func (v *restoreVerb) Run(c *cli.Context, server *local.Server) (err error) {
 	if err := v.check(); err != nil {
 		return err
 	}
@@ -80,7 +79,7 @@ func switchText(name string, set bool) string {
 	return ""
 }
 
-func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recovery) error {
+func (v *restoreVerb) restore(c *cli.Context, server *local.Server, r *backup.Recovery) error {
 	switch {
 	case v.All:
 		err := r.All(v.Mail)
@@ -163,7 +162,7 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 
 // watchAnswers asks the web server about the sites of the user of s, if the restore can change them. It returns the function
 // that asks again, and warns of what has been opened or broken.
-func (v *Restore) watchAnswers(c *cli.Context, server *local.Server, r *backup.Recovery, s *site.Site) (compare func()) {
+func (v *restoreVerb) watchAnswers(c *cli.Context, server *local.Server, r *backup.Recovery, s *site.Site) (compare func()) {
 	if v.DryRun || v.To != "" || !v.Replace && v.Path == "" {
 		return func() {}
 	}
@@ -179,7 +178,7 @@ func (v *Restore) watchAnswers(c *cli.Context, server *local.Server, r *backup.R
 }
 
 // finish restarts the sites whose files were exchanged, and empties the page caches of the others that may have changed.
-func (v *Restore) finish(c *cli.Context, server *local.Server, r *backup.Recovery, changed func(*site.Site) bool) error {
+func (v *restoreVerb) finish(c *cli.Context, server *local.Server, r *backup.Recovery, changed func(*site.Site) bool) error {
 	if v.DryRun || v.To != "" {
 		return nil
 	}
@@ -189,7 +188,7 @@ func (v *Restore) finish(c *cli.Context, server *local.Server, r *backup.Recover
 
 // finishAll is finish for all sites. A restored manager cannot queue their restart until its nodes are back or deleted. That
 // is no failure after a disaster, when no server runs the sites yet.
-func (v *Restore) finishAll(c *cli.Context, server *local.Server, r *backup.Recovery) error {
+func (v *restoreVerb) finishAll(c *cli.Context, server *local.Server, r *backup.Recovery) error {
 	err := v.finish(c, server, r, func(*site.Site) bool { return true })
 	if err == nil || fault.CodeOf(server.Store.MayAppend(c)) != fault.Busy {
 		return err
@@ -204,15 +203,15 @@ func ofUser(s *site.Site) func(*site.Site) bool {
 	return func(other *site.Site) bool { return other.UID == s.UID }
 }
 
-func (v *Restore) isDatabase() bool {
+func (v *restoreVerb) isDatabase() bool {
 	return v.Database || v.Table != nil || v.Dump+v.DatabaseName+v.Until != ""
 }
 
 // isUnmanaged reports whether the flags choose a database that belongs to no site.
-func (v *Restore) isUnmanaged() bool { return v.Domain == "" && v.DatabaseName != "" }
+func (v *restoreVerb) isUnmanaged() bool { return v.Domain == "" && v.DatabaseName != "" }
 
 // check fails if the flags do not go together.
-func (v *Restore) check() error {
+func (v *restoreVerb) check() error {
 	usage := func(text, hint string) error { return fault.Hint(fault.New(fault.Usage, "%s", text), "%s", hint) }
 	isDatabase, isMail := v.isDatabase(), v.Mail || v.Mailbox != ""
 	switch {

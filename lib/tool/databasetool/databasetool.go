@@ -23,18 +23,14 @@ func Tool() cli.Tool {
 	}
 }
 
-type databaseVerbs struct {
+type grammar struct {
 	List   listVerb   `cmd:"" journal:"no" help:"List databases and their users."`
 	Add    addVerb    `cmd:"" help:"Create another database for a site's user."`
 	Delete deleteVerb `cmd:"" help:"Dump a database one last time, and drop it."`
 	Load   loadVerb   `cmd:"" help:"Load a customer's SQL dump, with that customer's privileges."`
-}
-
-type grammar struct {
-	databaseVerbs
-	Dump dumpVerb `cmd:"" help:"Write a dump of a database to standard output."`
-	Top  topVerb  `cmd:"" journal:"no" help:"Show the CPU time, running queries and size of each site's databases."`
-	User struct {
+	Dump   dumpVerb   `cmd:"" help:"Write a dump of a database to standard output."`
+	Top    topVerb    `cmd:"" journal:"no" help:"Show the CPU time, running queries and size of each site's databases."`
+	User   struct {
 		Add      userAddVerb      `cmd:"" help:"Create a database user; the password is prompted for or read from standard input."`
 		Edit     userEditVerb     `cmd:"" help:"Change a database user's privileges."`
 		Password userPasswordVerb `cmd:"" help:"Change a database user's password, which is prompted for or read from standard input."`

@@ -13,15 +13,12 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// passwordSource provides a database user's new password, or its hash.
-type passwordSource func(c *cli.Context, user string) (text string, hashed bool, err error)
-
 type passwordFlags struct {
 	Hash bool `help:"Read a hash from another server (* and 40 hex digits) instead of a password."`
 }
 
-// read is a passwordSource that prompts, or reads standard input.
-func (f passwordFlags) read(c *cli.Context, user string) (string, bool, error) {
+// read prompts for a password or its hash, or reads it from standard input.
+func (f passwordFlags) read(c *cli.Context, user string) (string, error) {
 	text, err := c.ReadNewSecret("password for database user " + user)
 	if f.Hash {
 		text = strings.ToUpper(strings.TrimSpace(text))
@@ -29,7 +26,7 @@ func (f passwordFlags) read(c *cli.Context, user string) (string, bool, error) {
 	if err == nil && text == "" {
 		err = fault.New(fault.Usage, "the password is empty")
 	}
-	return text, f.Hash, err
+	return text, err
 }
 
 // userArgs name a database user and its new privileges.
@@ -54,10 +51,6 @@ type userAddVerb struct {
 
 // Run creates a database user.
 func (v *userAddVerb) Run(c *cli.Context, server *local.Server) error {
-	return v.add(c, server, v.read)
-}
-
-func (v *userArgs) add(c *cli.Context, server *local.Server, password passwordSource) error {
 	row, err := sites.Find(c, server, v.Domain)
 	switch {
 	case err != nil:
@@ -70,12 +63,12 @@ func (v *userArgs) add(c *cli.Context, server *local.Server, password passwordSo
 	if _, err := sites.FindDatabase(c, server, &row.Site, v.Name); err == nil {
 		c.Warnf("%s is the account of the database with that name: it keeps all privileges there, and applications need the new password", v.Name)
 	}
-	text, hashed, err := password(c, v.Name)
+	text, err := v.read(c, v.Name)
 	if err != nil {
 		return err
 	}
 	return cascade.Edit(c, server, v.Domain, "added database user "+v.Name+" for site", v.Flags, func(p *plan.Plan, s *site.Site) error {
-		return p.PutDatabaseUser(s, v.Name, text, hashed, v.Grant, nil)
+		return p.PutDatabaseUser(s, v.Name, text, v.Hash, v.Grant, nil)
 	})
 }
 
@@ -87,8 +80,13 @@ type userPasswordVerb struct {
 
 // Run changes a database user's password.
 func (v *userPasswordVerb) Run(c *cli.Context, server *local.Server) error {
-	edit := userEditVerb{userArgs: userArgs{Flags: v.Flags, userNameArgs: v.userNameArgs}}
-	return edit.change(c, server, v.read)
+	text, err := v.read(c, v.Name)
+	if err != nil {
+		return err
+	}
+	return v.change(c, server, v.Flags, func(p *plan.Plan, s *site.Site) error {
+		return p.PutDatabaseUser(s, v.Name, text, v.Hash, nil, nil)
+	})
 }
 
 type userEditVerb struct {
@@ -98,22 +96,8 @@ type userEditVerb struct {
 
 // Run changes a database user's privileges.
 func (v *userEditVerb) Run(c *cli.Context, server *local.Server) error {
-	return v.change(c, server, nil)
-}
-
-// change applies the flags. It keeps the user's password if password is nil.
-func (v *userEditVerb) change(c *cli.Context, server *local.Server, password passwordSource) (err error) {
-	text, hashed := "", false
-	if password != nil {
-		if text, hashed, err = password(c, v.Name); err != nil {
-			return err
-		}
-	}
-	return cascade.Edit(c, server, v.Domain, "changed database user "+v.Name+" of site", v.Flags, func(p *plan.Plan, s *site.Site) error {
-		if err := checkDatabaseUser(s, v.Name); err != nil {
-			return err
-		}
-		return p.PutDatabaseUser(s, v.Name, text, hashed, v.Grant, v.Revoke)
+	return v.change(c, server, v.Flags, func(p *plan.Plan, s *site.Site) error {
+		return p.PutDatabaseUser(s, v.Name, "", false, v.Grant, v.Revoke)
 	})
 }
 
@@ -133,4 +117,14 @@ func (v *userDeleteVerb) Run(c *cli.Context, server *local.Server) error {
 type userNameArgs struct {
 	Domain string `arg:"" complete:"site" help:"Any site of the customer."`
 	Name   string `arg:"" complete:"database-user" help:"Name of the database user."`
+}
+
+// change edits the site, which must have this database user.
+func (v userNameArgs) change(c *cli.Context, server *local.Server, flags await.Flags, edit func(*plan.Plan, *site.Site) error) error {
+	return cascade.Edit(c, server, v.Domain, "changed database user "+v.Name+" of site", flags, func(p *plan.Plan, s *site.Site) error {
+		if err := checkDatabaseUser(s, v.Name); err != nil {
+			return err
+		}
+		return edit(p, s)
+	})
 }

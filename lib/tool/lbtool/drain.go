@@ -14,7 +14,7 @@ type drainVerb struct {
 	cli.Except
 	Services []string      `arg:"" name:"service" optional:"" complete:"policy" help:"Only affect these services or groups (web, mail)."`
 	Wait     bool          `help:"Wait until all connections have closed."`
-	Timeout  time.Duration `name:"wait-timeout" aliases:"timeout" placeholder:"TIME" help:"Maximum time to wait; the server stays drained. Implies --wait."`
+	Timeout  time.Duration `name:"wait-timeout" placeholder:"TIME" help:"Maximum time to wait; the server stays drained. Implies --wait."`
 }
 
 // Run drains a server; draining it twice is no error.

@@ -25,7 +25,7 @@ type askFlags struct {
 type logVerb struct {
 	cli.Output
 	askFlags
-	Lines   int           `name:"limit" aliases:"lines" short:"n" default:"20" placeholder:"N" help:"Number of messages to show (0 shows all)."`
+	Lines   int           `name:"limit" short:"n" default:"20" placeholder:"N" help:"Number of messages to show (0 shows all)."`
 	Since   time.Duration `placeholder:"TIME" help:"Show only messages within this period, such as 12h or 2d (at most 7d)."`
 	Address string        `arg:"" optional:"" complete:"address" help:"Show only the messages of this address or domain."`
 }

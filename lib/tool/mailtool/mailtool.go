@@ -83,9 +83,6 @@ type grammar struct {
 	Discard         discardVerb         `cmd:"" group:"repair" help:"Delete an account's or a site's queued mail."`
 	Failures        failuresVerb        `cmd:"" journal:"no" help:"List recent failed logins and blocked clients."`
 	Unblock         unblockVerb         `cmd:"" group:"repair" help:"Clear the failed logins for an account or a client."`
-
-	// This is the former name of password.
-	Passwd passwdVerb `cmd:"" hidden:"" help:"Change an account's password."`
 }
 
 // ProvideMailboxes opens the manager for verbs that take it, see cli.Tool.

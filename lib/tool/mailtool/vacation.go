@@ -13,7 +13,7 @@ import (
 
 type vacationVerb struct {
 	Until   string `xor:"end" placeholder:"DATE" help:"Last day on which to reply, such as 2027-08-31."`
-	End     bool   `xor:"end" name:"delete" aliases:"end" help:"Turn off the vacation reply."`
+	End     bool   `xor:"end" name:"delete" help:"Turn off the vacation reply."`
 	Address string `arg:"" complete:"account" help:"The account."`
 }
 

@@ -19,7 +19,7 @@ type deleteVerb struct {
 	cli.Yes
 	Name    string        `arg:"" complete:"node" help:"Node name."`
 	Force   bool          `help:"Delete the node immediately, without notifying it."`
-	Timeout time.Duration `name:"wait-timeout" aliases:"timeout" placeholder:"TIME" default:"5m" help:"Maximum time to wait; the removal continues in the background."`
+	Timeout time.Duration `name:"wait-timeout" placeholder:"TIME" default:"5m" help:"Maximum time to wait; the removal continues in the background."`
 }
 
 // Run deletes a node, and waits until it has left. For a former node, nothing changes.

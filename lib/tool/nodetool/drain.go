@@ -11,7 +11,7 @@ type drainVerb struct {
 	Name string `arg:"" complete:"server" help:"Node name, list or pattern."`
 	cli.Except
 	Wait    bool          `help:"Wait until all connections have closed."`
-	Timeout time.Duration `name:"wait-timeout" aliases:"timeout" placeholder:"TIME" help:"Maximum time to wait; the node stays drained. Implies --wait."`
+	Timeout time.Duration `name:"wait-timeout" placeholder:"TIME" help:"Maximum time to wait; the node stays drained. Implies --wait."`
 }
 
 // Run drains whole nodes; iwx-lb can drain a single service.

@@ -25,7 +25,7 @@ type editVerb struct {
 	Standby *bool         `negatable:"" help:"Make the node the standby, which can replace the manager."`
 	DryRun  bool          `help:"Only show what would change."`
 	Wait    bool          `help:"Wait until the node has moved, or the standby is ready to take over."`
-	Timeout time.Duration `name:"wait-timeout" aliases:"timeout" placeholder:"TIME" help:"Maximum time to wait; the work continues in the background. Implies --wait."`
+	Timeout time.Duration `name:"wait-timeout" placeholder:"TIME" help:"Maximum time to wait; the work continues in the background. Implies --wait."`
 }
 
 // Run changes the address of a node, whether it is the standby, or both. It checks all flags before it

@@ -161,8 +161,5 @@ func recordTable(withFormer bool) cli.Table[nodeRow] {
 		{Name: "ended_by", Value: func(r nodeRow) any { return r.EndedBy }, Detail: true},
 
 		// What conditions has replaced.
-		{Name: "profile_items", Value: func(r nodeRow) any { return view.ProfileItems(r.conditions, r.Profile(), r.now) }, Legacy: true},
-		{Name: "mounts", Value: func(r nodeRow) any { return view.Mounts(r.conditions, r.Status.Mounts, r.now) }, Legacy: true},
-		{Name: "site_faults", Value: func(r nodeRow) any { return view.SiteFaults(r.conditions, r.Status.Sites, r.now) }, Legacy: true},
 	}}
 }

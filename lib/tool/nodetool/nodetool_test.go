@@ -319,7 +319,7 @@ func TestDelete(t *testing.T) {
 		t.Errorf("a refusal changed something: %q", out)
 	}
 	s.run(0, "add", "web1", "--rejoin")
-	_, message = s.run(124, "delete", "web1", "--yes", "--timeout", "0s")
+	_, message = s.run(124, "delete", "web1", "--yes", "--wait-timeout", "0s")
 	s.contains(message, "revoked token ", "node web1 is leaving: it is being notified\n", "node web1 has not left yet: it is being notified; it continues in the background", "hint: to keep waiting: iwx-node delete web1\n")
 	if out, _ := s.run(0, "list", "-H", "-o", "node,state"); out != "web1\tleaving\nweb2\tunreachable\n" {
 		t.Errorf("a node that is leaving: %q", out)

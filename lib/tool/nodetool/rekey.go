@@ -12,7 +12,7 @@ import (
 type rekeyVerb struct {
 	Name    string        `arg:"" complete:"node" help:"Node name."`
 	Wait    bool          `help:"Wait until the node is using its new key."`
-	Timeout time.Duration `name:"wait-timeout" aliases:"timeout" placeholder:"TIME" default:"5m" help:"Maximum time to wait; the request stays in effect."`
+	Timeout time.Duration `name:"wait-timeout" placeholder:"TIME" default:"5m" help:"Maximum time to wait; the request stays in effect."`
 }
 
 // Run orders the node to make a new key. Repeating it before the node has done so changes nothing.

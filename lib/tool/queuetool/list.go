@@ -57,7 +57,6 @@ func (v *listVerb) Run(c *cli.Context, server anyServer) error {
 		{Name: "state", Value: func(l listed) any { return l.state }},
 		{Name: "nodes", Value: func(l listed) any { return cli.Fraction{Done: uint64(l.done), Total: uint64(l.total)} }},
 		{Name: "queued", Head: "AGE", Value: func(l listed) any { return l.at }},
-		{Name: "age", Value: func(l listed) any { return l.at }, Legacy: true},
 		{Name: "by", Value: func(l listed) any { return l.by }, OmitIfNarrow: true},
 		{Name: "command", Value: func(l listed) any { return l.command }, Truncate: true},
 		{Name: "halted_on", Value: func(l listed) any { return l.halted }, Detail: true},

@@ -13,7 +13,7 @@ import (
 )
 
 type logVerb struct {
-	Number *int          `short:"n" name:"limit" aliases:"number" placeholder:"N" help:"Number of recent records to show, or 0 for all (default: 50, or all with -H, -p or --json)."`
+	Number *int          `short:"n" name:"limit" placeholder:"N" help:"Number of recent records to show, or 0 for all (default: 50, or all with -H, -p or --json)."`
 	Follow bool          `short:"f" help:"Keep printing new records as they arrive."`
 	Kind   string        `enum:"command,change,void,epoch," default:"" placeholder:"KIND" help:"Show only records of this kind: command, change, void or epoch."`
 	By     string        `placeholder:"USER" complete:"user" help:"Show only this user's records."`

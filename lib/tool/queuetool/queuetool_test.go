@@ -85,7 +85,7 @@ func TestWaitIsNotMisledByOldNews(t *testing.T) {
 			if tt.code == 124 { // it waits on
 				timeout = "30ms"
 			}
-			if code, _, stderr := r.run("wait", "1", "--timeout", timeout); code != tt.code {
+			if code, _, stderr := r.run("wait", "1", "--wait-timeout", timeout); code != tt.code {
 				t.Errorf("exit %d, want %d\n%s", code, tt.code, stderr)
 			}
 		})
@@ -102,7 +102,7 @@ func TestWaitOutlastsDropping(t *testing.T) {
 		defer close(dropped)
 		r.done("web1", 1)
 	})
-	if code, _, stderr := r.run("wait", "1", "--timeout", "1m"); code != 0 {
+	if code, _, stderr := r.run("wait", "1", "--wait-timeout", "1m"); code != 0 {
 		t.Errorf("exit %d\n%s", code, stderr)
 	}
 	<-dropped

@@ -18,7 +18,7 @@ import (
 
 type waitVerb struct {
 	Entry   string        `arg:"" optional:"" complete:"entry" help:"Entry or range to wait for (default: everything queued so far)."`
-	Timeout time.Duration `placeholder:"TIME" name:"wait-timeout" aliases:"timeout" help:"Maximum time to wait; the nodes continue regardless."`
+	Timeout time.Duration `placeholder:"TIME" name:"wait-timeout" help:"Maximum time to wait; the nodes continue regardless."`
 	Text    bool          `name:"output" help:"Print the nodes' output of the entries, with identical outputs grouped."`
 }
 

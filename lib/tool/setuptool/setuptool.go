@@ -9,7 +9,6 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/sys/host"
-	"iwx/lib/tool/standbytool"
 	"iwx/lib/tool/view"
 )
 
@@ -62,11 +61,6 @@ type grammar struct {
 	Backup    backupVerb    `cmd:"" help:"Write an encrypted backup of the manager's state."`
 	Restore   restoreVerb   `cmd:"" group:"repair" help:"Restore the manager from a backup onto this server."`
 	Reset     resetVerb     `cmd:"" group:"repair" help:"Undo this server's setup."`
-
-	// These are former names of the verbs of iwx-standby.
-	Promote  standbytool.Promote  `cmd:"" hidden:"" help:"Promote the standby to manager, by switchover or failover."`
-	Rejoin   standbytool.Rejoin   `cmd:"" hidden:"" help:"Bring the old manager back as the standby, and merge its mail and files."`
-	Failover standbytool.Failover `cmd:"" hidden:"" help:"Arm, pause or test automatic failover."`
 }
 
 // complete returns the candidates for an argument of a kind.

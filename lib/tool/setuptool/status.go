@@ -16,7 +16,6 @@ import (
 	"iwx/lib/ops/status"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
-	"iwx/lib/sys/lists"
 	"iwx/lib/tool/view"
 )
 
@@ -177,9 +176,6 @@ func reportTable(o cli.Output, now time.Time) cli.Table[*statusPage] {
 		{Name: "profile_reached", Value: func(r *statusPage) any { return r.Profile.LastApplied }},
 		{Name: "certificate_expires", Value: func(r *statusPage) any { return cli.Date(r.Expires) }},
 		{Name: "set_up", Value: func(r *statusPage) any { return cli.Date(r.id.SetupAt) }},
-		{Name: "problems", Legacy: true, Value: func(r *statusPage) any {
-			return lists.Map(condition.Problems(r.all, now), func(line human.Mark) string { return strings.TrimSpace(line.Text) })
-		}},
 		{Name: "conditions", Value: func(r *statusPage) any { return cli.Conditions(r.all, now) }},
 		{Name: "last_snapshot", Head: "last snapshot", Value: func(r *statusPage) any { return r.Snapshot }},
 		part("balancing", func(o *status.Overview) human.Mark { return o.Balancing }),

@@ -14,7 +14,7 @@ type deleteVerb struct {
 	cli.Output
 	DryRun  bool          `help:"Show what would be done, without changing anything."`
 	Purge   bool          `help:"Also delete the home directories, and keep no dumps of the databases."`
-	Timeout time.Duration `name:"wait-timeout" aliases:"timeout" default:"5m" placeholder:"TIME" help:"Maximum time to wait for the nodes."`
+	Timeout time.Duration `name:"wait-timeout" default:"5m" placeholder:"TIME" help:"Maximum time to wait for the nodes."`
 	Domains []string      `arg:"" name:"domain" complete:"site" help:"Sites to delete, by domain name."`
 }
 

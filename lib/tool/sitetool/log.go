@@ -19,7 +19,7 @@ import (
 
 type logVerb struct {
 	Follow bool   `short:"f" help:"Keep printing new lines as they arrive."`
-	Lines  *int   `name:"limit" aliases:"lines" short:"n" placeholder:"N" help:"Number of recent lines to show (default: 20, or 10000 with --since)."`
+	Lines  *int   `name:"limit" short:"n" placeholder:"N" help:"Number of recent lines to show (default: 20, or 10000 with --since)."`
 	Since  string `placeholder:"TIME" help:"Show only lines since this time, such as 2h, today or 14:30."`
 	Errors bool   `help:"Show only error logs, failed cron jobs, and requests with a 5xx status."`
 	Plain  bool   `help:"Omit the server names, for log analyzers."`

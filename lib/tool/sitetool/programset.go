@@ -24,7 +24,7 @@ type programSetVerb struct {
 	Copies      *int           `placeholder:"N" help:"Number of copies of a worker in the whole cluster (default: 1)."`
 	StopTimeout *time.Duration `placeholder:"TIME" help:"Time to finish its work before it is killed (default: 1m)."`
 	StopFirst   *bool          `negatable:"" help:"Stop the old release of a web application before starting the new one."`
-	Publish     bool           `aliases:"ignore-htaccess" help:"Proceed even if visitors then get something that was protected."`
+	Publish     bool           `help:"Proceed even if visitors then get something that was protected."`
 	Command     cli.Argv       `arg:"" optional:"" passthrough:"partial" complete:"command" help:"The command and its arguments, after -- (default: the current one)."`
 }
 

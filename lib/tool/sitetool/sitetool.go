@@ -10,15 +10,12 @@ import (
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/vhost"
-	"iwx/lib/tool/backuptool"
-	"iwx/lib/tool/databasetool"
-	"iwx/lib/tool/dnsverbs"
 	"iwx/lib/tool/view"
 )
 
 // Tool returns iwx-site.
 func Tool() cli.Tool {
-	tool := cli.Tool{
+	return cli.Tool{
 		Name:     "iwx-site",
 		Summary:  "create and manage web sites",
 		Grammar:  func() any { return &grammar{} },
@@ -88,10 +85,6 @@ func Tool() cli.Tool {
 			"cron show": `iwx-site cron show example.org >crontab`,
 		},
 	}
-	for verb, text := range dnsverbs.Examples() {
-		tool.Examples["dns "+verb] = text
-	}
-	return tool
 }
 
 type grammar struct {
@@ -122,14 +115,6 @@ type grammar struct {
 	Cron     cronVerbs     `cmd:"" help:"Manage sites' cron jobs."`
 	Program  programVerbs  `cmd:"" help:"Manage sites' web applications and workers."`
 	Apply    applyVerb     `cmd:"" journal:"no" hidden:"" help:"Apply a site change on a node (internal)."`
-
-	// These are former names of the verbs of iwx-database, iwx-backup and iwx-dns.
-	Database databasetool.FormerVerbs `cmd:"" hidden:"" help:"Manage the databases and database users of a site's user."`
-	Backups  backuptool.List          `cmd:"" journal:"no" hidden:"" help:"List the snapshots that contain a site."`
-	Recover  backuptool.Restore       `cmd:"" hidden:"" help:"Restore sites, databases or mail from a snapshot."`
-	Snapshot backuptool.Snapshot      `cmd:"" hidden:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
-	Verify   backuptool.Verify        `cmd:"" hidden:"" help:"Check that the snapshots can be restored, and repair damage."`
-	DNS      dnsverbs.Verbs           `cmd:"" hidden:"" name:"dns" help:"Manage DNS zones and records."`
 }
 
 // ProvideServer opens this server for verbs that take it, see cli.Tool.
@@ -141,7 +126,7 @@ func open(c *cli.Context) (*local.Server, error) {
 }
 
 // complete returns the candidates for the shell's completion of one kind of argument: site, key, vhost,
-// zone, template or server. It returns none on an error.
+// template or server. It returns none on an error.
 func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 	server, err := open(c)
 	if err != nil {

@@ -28,28 +28,6 @@ func (v *templateCheckVerb) Run(c *cli.Context, server *local.Server) error {
 	return showResults(c, v.Output, results)
 }
 
-// trial is a result as an earlier version had it in JSON.
-type trial struct {
-	Template string `json:"template"`
-	Syntax   string `json:"syntax"`
-	With     string `json:"with"`
-	State    string `json:"state"`
-	Error    string `json:"error"`
-}
-
-// trials converts the results for the JSON key "trials", which an earlier version printed and scripts may
-// read. That version had other words for the states, and no warnings.
-func trials(results []templatecheck.Result) []trial {
-	words := map[condition.Severity]string{condition.OK: "fine", condition.Failed: "fails", condition.Unknown: "untested"}
-	var list []trial
-	for _, t := range results {
-		if word := words[t.State]; word != "" {
-			list = append(list, trial{t.Template.Name, t.Template.Syntax, t.Of, word, t.Message})
-		}
-	}
-	return list
-}
-
 // showResults prints the results of template check as a table, for people below a line that sums them up.
 // Their hints follow on standard error, each once. The exit code is 3 if a test has failed.
 func showResults(c *cli.Context, o cli.Output, results []templatecheck.Result) error {
@@ -75,7 +53,7 @@ func showResults(c *cli.Context, o cli.Output, results []templatecheck.Result) e
 		c.Printf("%s\n", verdict)
 	}
 	levels := map[condition.Severity]human.Level{condition.OK: human.Good, condition.Failed: human.Bad, condition.Unknown: human.Warn, condition.Warning: human.Warn}
-	table := cli.Table[templatecheck.Result]{Singular: "result", Plural: "results", Fields: map[string]any{"trials": trials(results)}, Columns: []cli.Column[templatecheck.Result]{
+	table := cli.Table[templatecheck.Result]{Singular: "result", Plural: "results", Columns: []cli.Column[templatecheck.Result]{
 		{Name: "template", Value: func(t templatecheck.Result) any { return t.Template.Name }},
 		{Name: "syntax", Value: func(t templatecheck.Result) any { return t.Template.Syntax }},
 		{Name: "with", Value: func(t templatecheck.Result) any { return t.Of }},

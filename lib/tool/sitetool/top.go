@@ -21,7 +21,7 @@ import (
 type topVerb struct {
 	cli.Output
 	waitFlags
-	Lines  int           `name:"limit" aliases:"lines" short:"n" default:"20" placeholder:"N" help:"Number of lines to show; 0 shows all."`
+	Lines  int           `name:"limit" short:"n" default:"20" placeholder:"N" help:"Number of lines to show; 0 shows all."`
 	Since  time.Duration `default:"10m" placeholder:"TIME" help:"With a domain, count the requests of this period."`
 	By     string        `enum:"address,network,agent,path," default:"" placeholder:"KIND" help:"With a domain, list only address, network, agent or path."`
 	Domain string        `arg:"" optional:"" complete:"site" help:"List the visitors and paths that cost this site most."`

@@ -292,7 +292,7 @@ func (v *cloneVerb) Run(c *cli.Context, server *local.Server) error {
 type renameVerb struct {
 	cli.Output
 	DryRun  bool          `help:"Show what would be done, without changing anything."`
-	Timeout time.Duration `name:"wait-timeout" aliases:"timeout" default:"5m" placeholder:"TIME" help:"Maximum time to wait for the nodes."`
+	Timeout time.Duration `name:"wait-timeout" default:"5m" placeholder:"TIME" help:"Maximum time to wait for the nodes."`
 	Domain  string        `arg:"" complete:"site" help:"The site's domain name."`
 	New     string        `arg:"" help:"Its new domain name."`
 }

@@ -27,8 +27,8 @@ var (
 // Tools maps the name of each tool to its parser.
 type Tools map[string]*kong.Kong
 
-// CheckMentions looks up the verbs and flags of each command that a text mentions. Former spellings are errors. It
-// returns the number of commands too.
+// CheckMentions looks up the verbs and flags of each command that a text mentions. It returns
+// the number of commands too.
 func (tools Tools) CheckMentions(text string) (commands int, problems []string) {
 	text = unitCommand().ReplaceAllString(text, "")
 	for _, m := range commandLine().FindAllStringSubmatch(nextCommand().ReplaceAllString(text, "; $3"), -1) {
@@ -59,7 +59,7 @@ func checkWords(n *kong.Node, words []string) error {
 				}
 			}
 		case len(verbs) > 0:
-			i := slices.IndexFunc(verbs, func(v *kong.Node) bool { return v.Name == w && (!v.Hidden || isInternal(v)) })
+			i := slices.IndexFunc(verbs, func(v *kong.Node) bool { return v.Name == w })
 			if i < 0 && (w == "" || prose().MatchString(w)) {
 				return nil
 			} else if i < 0 {
@@ -71,11 +71,6 @@ func checkWords(n *kong.Node, words []string) error {
 		}
 	}
 	return nil
-}
-
-// isInternal tells a verb that is hidden because only programs run it from one that is a former spelling.
-func isInternal(verb *kong.Node) bool {
-	return strings.HasSuffix(verb.Help, "(internal).") || strings.HasSuffix(verb.Help, "(for systemd).")
 }
 
 // CheckExample parses each command in a line of shell as the tool would, with its values and required arguments. It

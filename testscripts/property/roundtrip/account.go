@@ -57,7 +57,7 @@ func generate(seed uint64) *account {
 			run("iwx-site", "edit", s.domain, "--database")
 			s.databases[0] = strings.TrimSpace(run("iwx-site", "show", s.domain, "-H", "-o", "database"))
 		} else {
-			run("iwx-site", "database", "add", s.domain, s.databases[0])
+			run("iwx-database", "add", s.domain, s.databases[0])
 		}
 		sql(fmt.Sprintf("CREATE TABLE %s.t SELECT %d AS n, 'Größe' AS t, x'00%x' AS b", s.databases[0], a.Int32(), a.bytes(20)))
 		var more []string
@@ -68,7 +68,7 @@ func generate(seed uint64) *account {
 		}
 		for _, suffix := range more {
 			s.databases = append(s.databases, s.databases[0]+suffix)
-			run("iwx-site", "database", "add", s.domain, s.databases[0]+suffix)
+			run("iwx-database", "add", s.domain, s.databases[0]+suffix)
 		}
 		a.fill(l.app)
 		a.fill(l.served)

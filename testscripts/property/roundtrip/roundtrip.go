@@ -61,7 +61,7 @@ func (a *account) exportOne(s site, original state) {
 
 // rollBack checks that the rollback of a site restores that site alone, and that of the account everything.
 func (a *account) rollBack(original state) {
-	a.whileBusy(func() { run("iwx-site", "snapshot") })
+	a.whileBusy(func() { run("iwx-backup", "create") })
 	for _, i := range a.Perm(len(a.sites))[:2] {
 		s := a.sites[i]
 		a.damage(s)
@@ -72,10 +72,10 @@ func (a *account) rollBack(original state) {
 				want[item] = value
 			}
 		}
-		run("iwx-site", "recover", s.domain, "--replace")
+		run("iwx-backup", "restore", s.domain, "--replace")
 		compare("after the rollback of "+s.domain, a.state(), want)
 	}
-	run("iwx-site", "recover", pick(a, a.sites...).domain, "--account", "--replace")
+	run("iwx-backup", "restore", pick(a, a.sites...).domain, "--account", "--replace")
 	compare("after the rollback of the account", a.state(), original)
 }
 

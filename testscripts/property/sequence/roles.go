@@ -89,7 +89,7 @@ func (r *run) checkServers() {
 	if r.servers == nil {
 		return
 	}
-	must("iwx-queue wait --timeout %s", testenv.Wait())
+	must("iwx-queue wait --wait-timeout %s", testenv.Wait())
 	const listUsers = "grep -s :/srv/iwx/ %s/etc/passwd | sort"
 	users := must(listUsers, r.servers[0].root)
 	for _, node := range r.servers[1:] {

@@ -18,12 +18,12 @@ import (
 
 // checkTLS fails if the flags --tls, --tls-cert, --tls-key and --tls none (none) have a wrong value or
 // combination.
-func checkTLS(tls, cert, key string, remove bool) error {
+func checkTLS(tls, cert, key string) error {
 	file := cert != "" || key != ""
 	switch {
 	case tls != "" && tls != "auto" && tls != none:
 		return fault.New(fault.Usage, "invalid tls=%s: expected auto or none", tls)
-	case tls != "" && (file || remove), file && remove:
+	case tls != "" && file:
 		return fault.New(fault.Usage, "use only one of --tls auto, --tls-cert and --tls none")
 	case file && (cert == "" || key == ""):
 		return fault.New(fault.Usage, "--tls-cert and --tls-key must be used together")

@@ -81,11 +81,11 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	}
 
 	// Set the certificate, or check that the present one can cover the new aliases.
-	if err := checkTLS(v.TLS, v.TLSCert, v.TLSKey, v.NoTLS); err != nil {
+	if err := checkTLS(v.TLS, v.TLSCert, v.TLSKey); err != nil {
 		return err
 	}
 	switch {
-	case v.NoTLS, v.TLS == none:
+	case v.TLS == none:
 		s.Certificate, s.Challenges = "", ""
 	case v.TLS != "":
 		return p.setAuthority(s)

@@ -94,7 +94,6 @@ type Edit struct {
 	NoAlias  []string `sep:"none" placeholder:"DOMAIN" complete:"site-alias" help:"Remove an alias. May be repeated."`
 	Template string   `placeholder:"NAME" complete:"template" help:"Virtual host template."`
 	Options
-	NoTLS               bool     `name:"no-tls" hidden:"" help:"Remove the certificate."`
 	Index               []string `placeholder:"NAME,..." help:"Directory index files, in order of preference, or \"default\" for those of the template."`
 	Missing             string   `enum:"404,index.php," default:"" placeholder:"PAGE" help:"What a PHP site serves for paths that do not exist: index.php or 404."`
 	Close               []string `sep:"none" placeholder:"PATTERN" help:"Deny requests for paths that match this regular expression. May be repeated."`

@@ -56,7 +56,7 @@ func (r *Request) Parse(ctx context.Context, by local.Caller) {
 	for _, err := range r.apply(s) {
 		check(err)
 	}
-	err = checkTLS(r.TLS, r.TLSCert, r.TLSKey, false)
+	err = checkTLS(r.TLS, r.TLSCert, r.TLSKey)
 	if r.TLS == none {
 		r.TLS = ""
 	}

@@ -1,4 +1,4 @@
-package dnsverbs
+package dnstool
 
 import (
 	"context"

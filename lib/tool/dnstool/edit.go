@@ -1,4 +1,4 @@
-package dnsverbs
+package dnstool
 
 import (
 	"context"
@@ -96,7 +96,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 	if len(v.Data) == 0 && v.TTL == "" {
 		return fault.Hint(fault.New(fault.Usage, "nothing to change: specify new record data or --ttl"), "iwx-dns edit --help")
 	}
-	server, err := Open(c)
+	server, err := open(c)
 	if err != nil {
 		return err
 	}

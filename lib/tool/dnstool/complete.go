@@ -1,4 +1,4 @@
-package dnsverbs
+package dnstool
 
 import (
 	"maps"
@@ -9,9 +9,9 @@ import (
 	"iwx/lib/tool/view"
 )
 
-// Complete offers zones to the shell, and the records of the zone on the command line.
-func Complete(c *cli.Context, kind string) []cli.Candidate {
-	server, err := Open(c)
+// complete offers zones to the shell, and the records of the zone on the command line.
+func complete(c *cli.Context, kind string) []cli.Candidate {
+	server, err := open(c)
 	if err != nil {
 		return nil
 	}

@@ -1,5 +1,4 @@
-// Package dnsverbs has the verbs that iwx-dns(8) and "iwx-site dns" share.
-package dnsverbs
+package dnstool
 
 import (
 	"slices"
@@ -13,46 +12,6 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
-
-// Examples returns the examples of each verb.
-func Examples() map[string]string {
-	return map[string]string{
-		"list": `iwx-dns list
-			iwx-dns list example.org`,
-		"add": `iwx-dns add example.org shop A 192.0.2.10
-			iwx-dns add example.org @ TXT 'v=spf1 mx -all'
-			iwx-dns add example.org @ MX 20 mail.example.net
-			iwx-dns add example.org - <mail.txt`,
-		"edit": `iwx-dns edit example.org www A 192.0.2.11
-			iwx-dns edit example.org @ MX --ttl 1h
-			iwx-dns edit example.org --ttl 60`,
-		"delete": `iwx-dns delete example.org shop
-			iwx-dns delete example.org @ MX 20 mail.example.net
-			iwx-dns delete example.net --yes`,
-		"import": `iwx-dns import example.net.zone
-			iwx-dns import --zone example.org - <old.zone`,
-		"export":  `iwx-dns export example.org >example.org.zone`,
-		"adopt":   `iwx-dns adopt example.net`,
-		"release": `iwx-dns release example.net`,
-	}
-}
-
-// Open opens this server, which has to be the manager.
-func Open(c *cli.Context) (*local.Server, error) {
-	return local.OpenManager(c, "zones can only be changed on the manager")
-}
-
-// Verbs are the verbs of the tool.
-type Verbs struct {
-	List    listVerb    `cmd:"" journal:"no" help:"List the zones, or the records of one zone."`
-	Add     addVerb     `cmd:"" help:"Add a record."`
-	Edit    editVerb    `cmd:"" help:"Replace the records with a given name and type, or change their TTL."`
-	Delete  deleteVerb  `cmd:"" help:"Delete records or a zone."`
-	Import  importVerb  `cmd:"" help:"Import a zone from a zone file."`
-	Export  exportVerb  `cmd:"" journal:"no" help:"Print a zone in zone file format."`
-	Adopt   adoptVerb   `cmd:"" help:"Serve a manually maintained BIND zone from the nodes too."`
-	Release releaseVerb `cmd:"" help:"Stop serving an adopted zone on the nodes."`
-}
 
 type listVerb struct {
 	cli.Output
