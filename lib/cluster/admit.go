@@ -37,17 +37,17 @@ type limiter struct {
 }
 
 // MayJoin counts an attempt to join, and refuses it above the limit. Call it before the request is read.
-// invited reports whether the server has shown the secret of a token, or a signature by it. Such attempts
+// invited reports whether the server has shown a signature by the secret of a token. Such attempts
 // count for the token, so that strangers cannot use up its limit; others count for their network. Join checks
 // whether the token is still valid.
-func (m *Manager) MayJoin(ctx context.Context, remote netip.Addr, tokenID string, secret []byte) (invited bool, err error) {
+func (m *Manager) MayJoin(ctx context.Context, remote netip.Addr, tokenID string, signature []byte) (invited bool, err error) {
 	key := sockets.Source(remote).String()
-	if tokenID != "" { // in an earlier version, only the request has the token
+	if tokenID != "" {
 		token, err := m.Store.Token(ctx, tokenID)
 		if err != nil {
 			return false, err
 		}
-		if invited = token.admits(secret) || token.hasSigned(secret, aboutInvitation); invited {
+		if invited = token.hasSigned(signature, aboutInvitation); invited {
 			key = "token " + tokenID
 		}
 	}
@@ -66,12 +66,6 @@ func (m *Manager) MayJoin(ctx context.Context, remote netip.Addr, tokenID string
 	return invited, nil
 }
 
-// admits reports whether the secret is the token's. t may be nil.
-func (t *Token) admits(secret []byte) bool {
-	return t != nil && len(secret) == len(join.Secret{}) && len(t.Hash) == len(join.Hash{}) &&
-		join.Hash(t.Hash).Matches(join.Secret(secret))
-}
-
 // hintNewToken is the command that makes another token.
 const hintNewToken = "create a new token on the manager: iwx-node add %s"
 
@@ -84,9 +78,6 @@ const maxMissed = 1000
 // Join admits a server with a token. If the answer was lost, the server can ask again soon, with
 // the same key from the same address, and gets the same answer. Call MayJoin first.
 func (m *Manager) Join(ctx context.Context, remote netip.Addr, req *JoinRequest) (*JoinAnswer, error) {
-	if req.Signature == nil { // from an earlier version
-		return m.join(ctx, remote, req)
-	}
 	token, err := m.Store.Token(ctx, req.TokenID)
 	if err != nil {
 		return nil, err
@@ -103,7 +94,7 @@ func (m *Manager) Join(ctx context.Context, remote netip.Addr, req *JoinRequest)
 }
 
 // join checks the token and the certificate request, compares the joining server with the manager, and saves
-// it as a member. req is decoded: Join has verified its signature, if it had one.
+// it as a member. req is decoded: Join has verified its signature.
 func (m *Manager) join(ctx context.Context, remote netip.Addr, req *JoinRequest) (*JoinAnswer, error) {
 	block, _ := pem.Decode([]byte(req.CSR))
 	if block == nil {
@@ -140,11 +131,6 @@ func (m *Manager) join(ctx context.Context, remote netip.Addr, req *JoinRequest)
 		known, err := m.Known(ctx, a.facts.Users, req.Facts.Users)
 		a.facts.Users, a.unanswered = append(a.facts.Users, known...), err
 	}
-	if m.Features != nil {
-		if a.features, err = m.Features(ctx); err != nil {
-			return nil, err
-		}
-	}
 	if m.Uses != nil {
 		a.uses = new(m.Uses(ctx))
 	}
@@ -174,7 +160,6 @@ type admission struct {
 	manager    *Manager
 	facts      host.Facts // the manager's
 	unanswered error      // why the manager could not look up all users of the node
-	features   []string   // that are enabled
 	uses       *prereq.Usage
 	req        *JoinRequest
 	remote     netip.Addr
@@ -217,11 +202,10 @@ func (a *admission) decide(ctx context.Context, token *Token, nodes []Node, head
 	}
 	// The shares will be exported to a.remote, which comes from the untrusted iwx-api. So the signed request
 	// has to list that address, unless an operator has bound the token to it.
-	if _, has := a.req.Facts.Find(a.remote); !has && a.req.proved && !token.Address.IsValid() {
+	if _, has := a.req.Facts.Find(a.remote); !has && !token.Address.IsValid() {
 		return nil, Refuse(RefusedChecks, fmt.Sprintf(hintNewToken+" --address %s", token.Name, a.remote),
 			"the server is connecting from %s, which is not one of its own addresses", a.remote)
 	}
-	token.Proves = a.req.proved
 	return a.place(ctx, token, nodes, head)
 }
 
@@ -229,8 +213,8 @@ func (a *admission) decide(ctx context.Context, token *Token, nodes []Node, head
 // ignores that check.
 func (a *admission) compare(token *Token, others []Node) ([]prereq.Check, error) {
 	members := lists.Map(others, func(n Node) join.Member { return join.Member{Name: n.Name, MachineID: n.MachineID} })
-	manager := join.ManagerInfo{Facts: a.facts, QuorumIP: a.manager.CurrentIdentity().Manager.Addr(), Version: a.manager.Version, Features: a.features}
-	candidate := join.Candidate{Name: token.Name, Facts: a.req.Facts, Version: a.req.Version, Source: a.remote, Skew: a.skew, Installs: a.req.Installs}
+	manager := join.ManagerInfo{Facts: a.facts, QuorumIP: a.manager.CurrentIdentity().Manager.Addr(), Version: a.manager.Version, Protocol: Protocol}
+	candidate := join.Candidate{Name: token.Name, Facts: a.req.Facts, Version: a.req.Version, Source: a.remote, Skew: a.skew, Protocol: protocolOf(a.req.Protocol)}
 	checks := join.Compare(manager, candidate, members)
 	for i := range checks {
 		if c := &checks[i]; c.Name == prereq.NameUIDs && c.Status == prereq.OK && a.unanswered != nil {
@@ -269,17 +253,17 @@ func (a *admission) checkUnique(token *Token, others []Node) error {
 	return nil
 }
 
-// checkToken refuses a token that is unknown (nil), has another secret, is used, revoked, expired, or bound
-// to another address. again reports that this same server has just joined with it, and asks for the answer
-// again.
+func unknownToken(id string) error {
+	return Refuse(RefusedToken, fmt.Sprintf(hintNewToken, "NAME"), "the manager does not know token %.16q", id)
+}
+
+// checkToken refuses a token that is unknown (nil), used, revoked, expired, or bound to another address. again reports that
+// this same server has just joined with it, and asks for the answer again.
 func (a *admission) checkToken(token *Token) (again bool, err error) {
 	if token == nil {
-		return false, Refuse(RefusedToken, fmt.Sprintf(hintNewToken, "NAME"), "the manager does not know token %.16q", a.req.TokenID)
+		return false, unknownToken(a.req.TokenID)
 	}
 	hint := fmt.Sprintf(hintNewToken, token.Name)
-	if !a.req.proved && !token.admits(a.req.Secret) {
-		return false, Refuse(RefusedToken, hint, "incorrect secret for token %s", token.ID)
-	}
 	switch {
 	// The same key from the same address, soon after the join: the first answer was lost.
 	case !token.UsedAt.IsZero() && string(token.KeyHash) == string(a.keyHash[:]) && token.UsedBy == a.remote.String() &&
@@ -311,6 +295,7 @@ func (a *admission) admit(ctx context.Context, token *Token, n Admitted, head ui
 		return nil, err
 	}
 	n.Address, n.MachineID, n.Facts = a.remote, a.req.Facts.MachineID, a.req.Facts
+	n.Protocol = protocolOf(a.req.Protocol)
 	n.Certificate, n.Rekey = identify(cert), ""
 	n.SilentSince, n.ReachableSince, n.FactsAt = time.Time{}, time.Time{}, time.Time{}
 	n.SourceAddr, n.FormerAddr = netip.Addr{}, netip.Addr{}

@@ -100,9 +100,9 @@ func TestJoinRefused(t *testing.T) {
 			_, err := l.ask(s, token)
 			return "incorrect secret for token " + token.ID.String(), "create a new token on the manager: iwx-node add web1", err
 		},
-		"short secret": func(t *testing.T, l *lab, s *server) (string, string, error) {
+		"no signature": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			token := l.invite("web1", nil)
-			s.req.TokenID, s.req.Secret = token.ID.String(), token.Secret[:15]
+			s.req.TokenID, s.req.Secret = token.ID.String(), token.Secret[:]
 			_, err := l.Join(t.Context(), s.remote, s.req)
 			return "incorrect secret for token " + token.ID.String(), "create a new token on the manager: iwx-node add web1", err
 		},
@@ -390,7 +390,7 @@ func TestJoinLimit(t *testing.T) {
 		must(t, try(other))
 		token := l.invite("web1", nil)
 		for i := range 21 {
-			invited, err := l.MayJoin(t.Context(), s.remote, token.ID.String(), token.Secret[:])
+			invited, err := l.MayJoin(t.Context(), s.remote, token.ID.String(), invitation(t, token))
 			if invited != (i < 20) || (err == nil) != invited {
 				t.Errorf("attempt %d with a token: %v, %v", i+1, invited, err)
 			}
@@ -409,6 +409,13 @@ func TestJoinLimit(t *testing.T) {
 	})
 }
 
+// invitation returns the proof that a server has the token.
+func invitation(t *testing.T, token join.Token) []byte {
+	req, err := (&cluster.JoinRequest{TokenID: token.ID.String(), Secret: token.Secret[:]}).Sign()
+	must(t, err)
+	return req.Invitation()
+}
+
 // TestInvited: a server counts as invited if it knows the secret of a token.
 func TestInvited(t *testing.T) {
 	onManager(t, func(t *testing.T, l *lab) {
@@ -418,10 +425,11 @@ func TestInvited(t *testing.T) {
 			secret []byte
 			want   bool
 		}{
-			{token.ID.String(), token.Secret[:], true},
+			{token.ID.String(), invitation(t, token), true},
+			{token.ID.String(), token.Secret[:], false},
 			{token.ID.String(), make([]byte, 16), false},
 			{token.ID.String(), nil, false},
-			{"0000000000000000", token.Secret[:], false},
+			{"0000000000000000", invitation(t, token), false},
 			{"", nil, false},
 		} {
 			if got, err := l.MayJoin(t.Context(), addr(9), tt.id, tt.secret); err != nil || got != tt.want {

@@ -226,7 +226,6 @@ func (b *bounds) status(s *Status) {
 		b.texts(&s.Leaving.Waits)
 	}
 	b.sizes("requests of the page cache", s.Cache.Hits, s.Cache.Misses)
-	b.sizes("format of sites", int64(s.SiteFormat))
 	if s.Sites != nil {
 		r := s.Sites
 		b.numbers("site check request or entry number", r.Seen, r.Done)
@@ -241,7 +240,6 @@ func (b *bounds) status(s *Status) {
 			}
 		}
 	}
-	b.answersOfV01(s)
 	if m := s.Mirror; m != nil {
 		b.times("the mirror", m.LastFullCopy, m.Since)
 		b.sizes("interval of the mirror", m.Interval)
@@ -290,6 +288,7 @@ func (r *PollRequest) check() error {
 	var b bounds
 	b.names("instance, version or profile", r.Instance, r.Version, r.Profile)
 	b.numbers("position", r.Position.Epoch, r.Position.Seq)
+	b.sizes("protocol", int64(r.Protocol))
 	return b.err()
 }
 

@@ -30,8 +30,6 @@ func fullest(s *server) *cluster.Report {
 		Profile:  &converge.Status{Desired: "0123456789ab", LastApplied: converge.None, Error: text},
 		Leaving:  &cluster.LeaveProgress{Waits: text, Failed: true},
 		Sites:    &site.Report{Seen: uint64(now), Done: 3, Sites: 1000, Digest: strings.Repeat("0", 64), More: 7, Error: text},
-		PathTest: &cluster.PathTestReport{Nonce: "0123456789abcdef", Error: text},
-		Logs:     slices.Repeat([]cluster.LogReport{{ID: "0123456789abcdef.1", Sealed: make([]byte, 50<<10)}}, cluster.MaxLogs),
 		Panics:   &panics.Count{Daemon: "iwx-queued", Panics: 2, Last: time.Now(), Work: text, Error: text, Place: text},
 	}}
 	for range cluster.MaxAttempts - 1 {
@@ -111,9 +109,6 @@ func TestRefusedReport(t *testing.T) {
 		{"items", func(r *cluster.Report) { r.Status.Profile.Items = make([]converge.Result, 5000) }, "5000 items of the profile, the limit is 1024"},
 		{"faults", func(r *cluster.Report) { r.Status.Sites.Drifts = make([]site.Drift, 51) }, "51 faults of sites, the limit is 50"},
 		{"version", func(r *cluster.Report) { r.Status.Version = long }, `version or mode "xxxxx`},
-		{"nonce", func(r *cluster.Report) { r.Status.PathTest.Nonce = "a\nb" }, `nonce "a\nb" is longer than 128 bytes, or not printable`},
-		{"logs", func(r *cluster.Report) { r.Status.Logs = make([]cluster.LogReport, 5) }, "5 reports of logs, the limit is 2"},
-		{"long logs", func(r *cluster.Report) { r.Status.Logs[0].Sealed = make([]byte, 300<<10) }, "bytes of logs, the limit is 131072"},
 		{"status", func(r *cluster.Report) {
 			for i := range r.Status.Profile.Items {
 				r.Status.Profile.Items[i].Name = long[:4000]

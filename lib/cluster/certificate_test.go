@@ -26,12 +26,8 @@ type holder struct {
 // holder joins a node.
 func (l *lab) holder(name string) *holder {
 	l.t.Helper()
-	key, err := pki.NewKey()
-	must(l.t, err)
-	s := l.server()
-	s.req.CSR = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: request(l.t, key)}))
-	l.mustJoin(s, l.invite(name, nil))
-	return &holder{l, s.id, s, key, parsed(l.t, s.answer.Certificate)}
+	s := l.joined(name)
+	return &holder{l, s.id, s, s.key, parsed(l.t, s.answer.Certificate)}
 }
 
 func request(t testing.TB, key crypto.Signer) []byte {
@@ -63,7 +59,8 @@ func (h *holder) renew(key crypto.Signer) (*x509.Certificate, error) {
 
 func (h *holder) renewFor(csr []byte) (*x509.Certificate, error) {
 	text := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))
-	answer, err := h.Renew(h.t.Context(), h.id, h.cert, &cluster.RenewRequest{CSR: text})
+	proof := h.prove(h.id, h.cert, h.key, cluster.PathRenew, text)
+	answer, err := h.Renew(h.t.Context(), h.id, h.cert, &cluster.RenewRequest{CSR: text, Proof: proof})
 	if err != nil {
 		return nil, err
 	}
@@ -209,21 +206,5 @@ func TestRestoredCertificate(t *testing.T) {
 		must(t, h.admits(newer))
 		h.void(h.cert)
 		must(t, h.admits(newer))
-	})
-}
-
-// TestOwnKey: a node that joins has its own key for the transfer of zones. In an earlier version,
-// and after a downgrade to one, nodes share a key.
-func TestOwnKey(t *testing.T) {
-	onManager(t, func(t *testing.T, l *lab) {
-		s := l.joined("web1")
-		instance := pki.NewID()
-		for _, own := range []bool{true, false, true} {
-			_, err := l.Poll(t.Context(), s.id, s.remote, &cluster.PollRequest{Instance: instance, Position: cluster.WirePosition(l.Head()), OwnKey: own})
-			must(t, err)
-			if n := l.Members()[0]; n.SharesKey == own {
-				t.Errorf("with a key of its own %t, it has the shared key %t", own, n.SharesKey)
-			}
-		}
 	})
 }

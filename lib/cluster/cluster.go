@@ -60,7 +60,6 @@ type Identity struct {
 	Others      []netip.AddrPort // further addresses of the API while the quorum IP moves
 	Address     netip.Addr       // this server's own address, not the quorum IP
 	LogKey      []byte           // Ed25519 public key that signs the log's head
-	Signs       bool             // with RoleNode: the manager signs its answers, see Verifier
 	Start       uint64           // the first entry queued for it
 	Recovery    string           // with RoleManager: age recipient of backups
 	SetupAt     time.Time
@@ -157,12 +156,11 @@ type Node struct {
 	BetweenRuns     bool      // it is silent because it runs iwx-queued --once, and its next run is not overdue
 	AddressMismatch bool      // it connects from another address than Address, and needs attention
 
-	Paused    bool // this and the following are its Orders
-	Retry     uint64
-	RetrySeq  uint64
-	StopSeq   uint64
-	StopBy    string
-	SiteCheck uint64
+	Paused   bool // this and the following are its Orders
+	Retry    uint64
+	RetrySeq uint64
+	StopSeq  uint64
+	StopBy   string
 }
 
 // Fetch describes the part of the log that a node has not received.
@@ -310,7 +308,6 @@ type Token struct {
 	KeyHash   []byte // SHA-256 of the public key that used it
 	NodeID    string // the node that joined with it
 	Answer    []byte // the JoinAnswer, in case the node has lost it and asks again
-	Proves    bool   // the node signed its request to join, and so signs its later ones
 }
 
 // From is the place in the log where a new node starts.
@@ -365,15 +362,7 @@ type Registration struct {
 	Certificate  Certificate // the last one signed
 	FormerSerial string      // of the one before, "" once the node uses the last one
 	LastExpiry   time.Time   // the latest of all that were signed for the node
-	SharesKey    bool        // SyncState.SharesKey
-	Proves       bool        // SyncState.Proves, at one time
-	Mail         bool        // SyncState.Mail
-	MailRelay    bool        // SyncState.MailRelay
-	SelfTests    bool        // SyncState.SelfTests
-	FetchesKey   bool        // SyncState.FetchesKey
 
-	Network *host.Network // from its facts; nil if it has an earlier version
+	Protocol int           // see the constant Protocol
+	Network  *host.Network // from its facts; nil in those that an earlier version has stored
 }
-
-// HasRelay reports whether the node's version of iwx has the relay for client addresses.
-func (n *Registration) HasRelay() bool { return n.Network != nil && n.Network.Relay }

@@ -83,13 +83,7 @@ type SyncState struct {
 	Trouble       string // one of the words of Orders.Trouble; "" if the node follows this log
 	MaybeLostFrom uint64 // if diverged or rewound: the first record that this manager may have lost
 
-	SharesKey bool // it has an earlier version, in which all nodes sign zone transfers with one key
-	Proves    bool // it signs its requests, see Manager.checkProof
-	Mail      bool // its version can have mail servers
-	MailRelay bool // and they relay to the manager with its certificate
-	SelfTests bool // it can test itself
-
-	FetchesKey bool // as the standby, it asks for the manager's Ceph key
+	Protocol int
 }
 
 // updateSyncState saves how the node's position relates to this log, at the first poll of its daemon and
@@ -112,8 +106,7 @@ func (m *Manager) compareWithView(ctx context.Context, id string, p *presence, r
 	if n.Membership != Member {
 		return nil
 	}
-	state := SyncState{Seen: m.Now(), Received: from.Seq, SharesKey: !req.OwnKey, Proves: req.Nonce != "", Mail: req.Mail, MailRelay: req.MailRelay,
-		SelfTests: req.SelfTests, FetchesKey: req.FetchesKey}
+	state := SyncState{Seen: m.Now(), Received: from.Seq, Protocol: protocolOf(req.Protocol)}
 	if from != v.head {
 		var err error
 		if state.Trouble, _, err = m.whyDiverged(ctx, v, from); err != nil {

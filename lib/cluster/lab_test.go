@@ -3,7 +3,10 @@ package cluster_test
 import (
 	"bytes"
 	"context"
+	"crypto"
 	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"log/slog"
@@ -65,7 +68,7 @@ func newLab(t *testing.T, path string) *lab {
 	l := &lab{t: t, store: store, ca: ca, log: log, Manager: &cluster.Manager{
 		Store:    store,
 		Signer:   &cluster.Keys{CA: ca, Log: logKey, Cluster: ca.ClusterID(), Now: time.Now},
-		Identity: identity, Facts: func() (host.Facts, error) { return facts(1), nil }, Version: "0.1.0", Now: time.Now,
+		Identity: identity, Facts: func() (host.Facts, error) { return facts(1), nil }, Version: "0.2.3387", Now: time.Now,
 		Log: slog.New(slog.NewTextHandler(log, nil)),
 	}}
 	must(t, l.Refresh(t.Context()))
@@ -125,6 +128,7 @@ func addr(n byte) netip.Addr { return netip.AddrFrom4([4]byte{127, 0, 0, n}) }
 type server struct {
 	id, instance string
 	remote       netip.Addr
+	key          crypto.Signer
 	req          *cluster.JoinRequest
 	answer       *cluster.JoinAnswer
 }
@@ -134,8 +138,11 @@ func (l *lab) server() *server {
 	l.t.Helper()
 	l.hosts++
 	n := l.hosts + 10
-	return &server{remote: addr(n), instance: pki.NewID(), req: &cluster.JoinRequest{
-		CSR: csr(l.t), Facts: facts(n), Version: "0.1.0", Time: time.Now().UnixMilli(),
+	key, err := pki.NewKey()
+	must(l.t, err)
+	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: request(l.t, key)})
+	return &server{remote: addr(n), instance: pki.NewID(), key: key, req: &cluster.JoinRequest{
+		CSR: string(text), Facts: facts(n), Version: "0.2.3387", Time: time.Now().UnixMilli(),
 	}}
 }
 
@@ -168,7 +175,31 @@ func (l *lab) invite(name string, change func(*cluster.Token)) join.Token {
 // ask requests to join with the token.
 func (l *lab) ask(s *server, token join.Token) (*cluster.JoinAnswer, error) {
 	s.req.TokenID, s.req.Secret = token.ID.String(), token.Secret[:]
-	return l.Join(l.t.Context(), s.remote, s.req)
+	req, err := s.req.Sign()
+	must(l.t, err)
+	answer, err := l.Join(l.t.Context(), s.remote, req)
+	if err != nil {
+		return nil, err
+	}
+	return req.Verified(answer)
+}
+
+// prove signs a request of a node with the key of its certificate.
+func (l *lab) prove(id string, cert *x509.Certificate, key crypto.Signer, path, text string) []byte {
+	l.t.Helper()
+	hello, err := l.Hello(l.t.Context(), id)
+	must(l.t, err)
+	proof, err := cluster.Prove(&tls.Certificate{Leaf: cert, PrivateKey: key}, path, hello.Challenge, text)
+	must(l.t, err)
+	return proof
+}
+
+// leave has a member leave the cluster.
+func (l *lab) leave(s *server) {
+	l.t.Helper()
+	cert := parsed(l.t, s.answer.Certificate)
+	proof := l.prove(s.id, cert, s.key, cluster.PathLeave, "")
+	must(l.t, l.Leave(l.t.Context(), s.id, cert, &cluster.LeaveRequest{Proof: proof}))
 }
 
 // joined returns a new member.

@@ -72,6 +72,7 @@ type Decide func(token *Token, servers []Node, head uint64) (*Admitted, error)
 // Admitted is a server that has joined.
 type Admitted struct {
 	Node
+	Protocol    int
 	Resume      Resume
 	Reinstalled bool // the cluster knows it, but it starts with the baseline like a new node
 }
@@ -95,9 +96,6 @@ type Manager struct {
 	// Known looks up, in the manager's name service, the users of a joining node
 	// that are not in the manager's facts. May be nil.
 	Known func(ctx context.Context, here, there []host.User) ([]host.User, error)
-
-	// Features returns the features that iwx-cluster-setup enable has put into the baseline. May be nil.
-	Features func(ctx context.Context) ([]string, error)
 
 	// Uses returns what the cluster uses, for the checks of a joining node. May be nil.
 	Uses func(ctx context.Context) prereq.Usage

@@ -21,8 +21,8 @@ import (
 )
 
 // The messages below are the bodies of the API, in JSON. Times are integers in unix
-// milliseconds; hashes and bodies are base64. Fields are added, never changed or removed, so
-// that a manager and a node of neighbouring versions understand each other.
+// milliseconds; hashes and bodies are base64. Fields are added and never changed, so that
+// a manager and a node of neighbouring protocols understand each other.
 
 // TimeFromMillis returns a time of a message, the zero time for 0.
 func TimeFromMillis(ms int64) time.Time {
@@ -60,21 +60,19 @@ type Status struct {
 	Version string `json:"version,omitempty"`
 	Mode    string `json:"mode,omitempty"` // how commands are contained, see package attempt
 
-	Profile  *converge.Status       `json:"profile,omitempty"` // nil from a node that does not know profiles
-	Mounts   []converge.MountHealth `json:"mounts,omitempty"`  // of the shared storage
-	Leaving  *LeaveProgress         `json:"leaving,omitempty"` // nil unless it is leaving
-	Sites    *site.Report           `json:"sites,omitempty"`   // nil from a node that cannot check them
-	PathTest *PathTestReport        `json:"trial,omitempty"`   // of the last one since its daemon began
-	Logs     []LogReport            `json:"logs,omitempty"`    // while they are asked for
-	Panics   *panics.Count          `json:"panics,omitempty"`  // caught by its daemon; nil for none
+	Profile *converge.Status       `json:"profile,omitempty"`
+	Mounts  []converge.MountHealth `json:"mounts,omitempty"`  // of the shared storage
+	Leaving *LeaveProgress         `json:"leaving,omitempty"` // nil unless it is leaving
+	Sites   *site.Report           `json:"sites,omitempty"`
+	Panics  *panics.Count          `json:"panics,omitempty"` // caught by its daemon; nil for none
 
-	MountsEpoch uint64 `json:"mounts_epoch,omitempty"` // the manager's epoch when Mounts was checked; 0 from an earlier version
+	MountsEpoch uint64 `json:"mounts_epoch,omitempty"` // the manager's epoch when Mounts was checked
 
 	Mirror *MirrorStatus `json:"mirror,omitempty"` // nil unless it is the standby
 	Full   []string      `json:"full,omitempty"`   // where its disks are mounted that are nearly full
 
-	Failover   *failover.Report `json:"failover,omitempty"` // nil from an earlier version
-	Reboot     *RebootStatus    `json:"reboot,omitempty"`   // likewise
+	Failover   *failover.Report `json:"failover,omitempty"`
+	Reboot     *RebootStatus    `json:"reboot,omitempty"`
 	LateMail   mail.Late        `json:"late_mail,omitzero"`
 	HeldMail   mail.Held        `json:"held_mail,omitzero"`
 	MailLimits []mail.Load      `json:"mail_limits,omitempty"` // those that its mail servers have nearly reached
@@ -86,13 +84,9 @@ type Status struct {
 
 	Cache site.CacheCounts `json:"cache,omitzero"` // since its page cache started
 
-	SiteFormat int  `json:"site_format,omitempty"` // site.Format of its version; 0 from an earlier one
-	Stops      bool `json:"stops,omitempty"`       // the node follows Orders.StopSeq; false from an earlier version
-	Undoes     bool `json:"undoes,omitempty"`      // it can undo pushes, and delete files with them
-	Channel    bool `json:"channel,omitempty"`     // it keeps a channel open, see package channel
-	Checks     bool `json:"checks,omitempty"`      // its channel accepts site checks and path tests; false in version 0.1
+	Once bool `json:"once,omitempty"` // from iwx-queued --once: the node has no channel, and is silent until its next run
 
-	Once bool `json:"once,omitempty"` // from iwx-queued --once: the node is silent until its next run
+	StatusFlags
 }
 
 // DropEntriesFrom removes the entries from number first on from the status, since they belong to another log; 0 means
@@ -116,10 +110,10 @@ type RebootStatus struct {
 	Promoting bool   `json:"promoting,omitempty"`
 	Failed    string `json:"failed,omitempty"` // why this standby has not taken over, one line
 
-	Upgrades bool   `json:"upgrades,omitempty"` // it has iwx-node upgrade; false from an earlier version
+	Upgrades bool   `json:"upgrades,omitempty"` // always true, for a manager of ProtocolOldest
 	Replaced string `json:"replaced,omitempty"` // its services that run replaced code, one line
 
-	Shutdowns bool `json:"shutdowns,omitempty"` // it can take over from a manager that shuts down; false from an earlier version
+	Shutdowns bool `json:"shutdowns,omitempty"` // always true, for a manager of ProtocolOldest
 	Stopping  bool `json:"stopping,omitempty"`  // it is shutting down
 }
 
@@ -239,25 +233,18 @@ func (a *Attempt) OutputSize() int {
 // PollRequest asks for the records after Position. The manager answers when there are some,
 // when the orders or the profile are not those in the request, or after Wait.
 type PollRequest struct {
-	Instance   string   `json:"instance"` // random, one for each run of the daemon
-	Version    string   `json:"version"`
-	Position   Position `json:"position"`             // of the last received record
-	Sig        []byte   `json:"sig,omitempty"`        // the manager's signature of Position; nil from an earlier version
-	Orders     Orders   `json:"orders"`               // as last received
-	Profile    string   `json:"profile,omitempty"`    // the version last received, or converge.None; "" from a node that does not know profiles
-	SiteChecks bool     `json:"looks,omitempty"`      // the node follows Orders.SiteCheck, and returns it in Orders
-	PathTests  bool     `json:"trials,omitempty"`     // and Orders.PathTest
-	Rekeys     bool     `json:"rekeys,omitempty"`     // and Orders.Rekey
-	Logs       bool     `json:"logs,omitempty"`       // and Orders.Logs
-	OwnKey     bool     `json:"own_key,omitempty"`    // the node can sign transfers of zones with a key of its own
-	Jobs       bool     `json:"jobs,omitempty"`       // the node can run the jobs of sites now
-	Mail       bool     `json:"mail,omitempty"`       // the node can have mail servers
-	MailRelay  bool     `json:"relay,omitempty"`      // and they can relay to the manager with its certificate
-	SelfTests  bool     `json:"self_tests,omitempty"` // the node knows the items of package selftest
-	FetchesKey bool     `json:"ceph_key,omitempty"`   // see SyncState
-	Stops      bool     `json:"stops,omitempty"`      // the node follows Orders.StopSeq, and returns it in Orders
-	Nonce      string   `json:"nonce,omitempty"`      // the manager signs its answer for this request, see Signed
-	Wait       int64    `json:"wait_ms"`
+	Instance string   `json:"instance"` // random, one for each run of the daemon
+	Version  string   `json:"version"`
+	Protocol int      `json:"protocol,omitempty"` // see the constant Protocol
+	Position Position `json:"position"`           // of the last received record
+	Sig      []byte   `json:"sig,omitempty"`      // the manager's signature of Position
+	Orders   Orders   `json:"orders"`             // as last received
+	Profile  string   `json:"profile,omitempty"`  // the version last received, or converge.None
+	Jobs     bool     `json:"jobs,omitempty"`     // the node can run the jobs of sites now
+	Nonce    string   `json:"nonce,omitempty"`    // the manager signs its answer for this request, see Signed
+	Wait     int64    `json:"wait_ms"`
+
+	PollFlags
 }
 
 // Position is queue.Position on the wire.
@@ -284,20 +271,17 @@ func (p Position) Queue() queue.Position {
 
 // Orders are the manager's orders to one node. They stand until they change.
 type Orders struct {
-	Paused    bool   `json:"paused,omitempty"`
-	Retry     uint64 `json:"retry,omitempty"` // counts requests to retry
-	RetrySeq  uint64 `json:"retry_seq,omitempty"`
-	StopSeq   uint64 `json:"stop,omitempty"`    // end this entry if it runs, and do not try it again
-	StopBy    string `json:"stop_by,omitempty"` // who ordered that
-	SiteCheck uint64 `json:"look,omitempty"`    // counts requests to check the sites
-	PathTest  string `json:"trial,omitempty"`   // take part in this PathTest, once
-	Logs      string `json:"logs,omitempty"`    // report lines of logs, see LogRequest
-	Rekey     string `json:"rekey,omitempty"`   // replace this key (pki.PinOf), if the node still has it
-	WaitAt    uint64 `json:"hold,omitempty"`    // do not begin this entry yet, nor those after it
-	Tail      uint64 `json:"tail,omitempty"`    // send the records from this one on: the manager lacks them
-	Drop      uint64 `json:"cut,omitempty"`     // drop the records from this one on: they were given up
-	Trouble   string `json:"trouble,omitempty"` // one of the words below
-	Detail    string `json:"detail,omitempty"`  // the trouble in a sentence
+	Paused   bool   `json:"paused,omitempty"`
+	Retry    uint64 `json:"retry,omitempty"` // counts requests to retry
+	RetrySeq uint64 `json:"retry_seq,omitempty"`
+	StopSeq  uint64 `json:"stop,omitempty"`    // end this entry if it runs, and do not try it again
+	StopBy   string `json:"stop_by,omitempty"` // who ordered that
+	Rekey    string `json:"rekey,omitempty"`   // replace this key (pki.PinOf), if the node still has it
+	WaitAt   uint64 `json:"hold,omitempty"`    // do not begin this entry yet, nor those after it
+	Tail     uint64 `json:"tail,omitempty"`    // send the records from this one on: the manager lacks them
+	Drop     uint64 `json:"cut,omitempty"`     // drop the records from this one on: they were given up
+	Trouble  string `json:"trouble,omitempty"` // one of the words below
+	Detail   string `json:"detail,omitempty"`  // the trouble in a sentence
 }
 
 // The values of Orders.Trouble, each of which keeps a node from going on.
@@ -434,23 +418,24 @@ type CAAnswer struct {
 	ClusterID string `json:"cluster_id"`
 	CA        string `json:"ca"` // PEM
 	Time      int64  `json:"time"`
-	Claim     *Claim `json:"claim,omitempty"` // earlier versions make none
+	Claim     *Claim `json:"claim,omitempty"`
 }
 
 // JoinRequest presents a token.
 type JoinRequest struct {
-	Signed // if the manager can verify it: all but the token's id, see Sign
+	Signed // all but the token's id, see Sign
 
-	TokenID string     `json:"token_id"`
-	Secret  []byte     `json:"secret"`
-	CSR     string     `json:"csr"`               // PEM; a server that asks again uses the same key
-	NodeID  string     `json:"node_id,omitempty"` // its present id, when it joins again
-	Facts   host.Facts `json:"facts"`
-	Version string     `json:"version"`
-	Time    int64      `json:"time"`             // the node's clock
-	Ignore  []string   `json:"ignore,omitempty"` // failed checks that the operator ignores
+	TokenID  string     `json:"token_id"`
+	Secret   []byte     `json:"-"`                 // Sign uses it, and it is never sent
+	CSR      string     `json:"csr"`               // PEM; a server that asks again uses the same key
+	NodeID   string     `json:"node_id,omitempty"` // its present id, when it joins again
+	Facts    host.Facts `json:"facts"`
+	Version  string     `json:"version"`
+	Protocol int        `json:"protocol,omitempty"`
+	Time     int64      `json:"time"`             // the node's clock
+	Ignore   []string   `json:"ignore,omitempty"` // failed checks that the operator ignores
 
-	Installs bool `json:"installs,omitempty"` // its version has iwx-cluster-setup install
+	Installs bool `json:"installs,omitempty"` // always true, for a manager of ProtocolOldest
 
 	// A server that joins again with its state says where it is in the queue.
 	Start  uint64         `json:"start,omitempty"`
@@ -458,13 +443,12 @@ type JoinRequest struct {
 
 	Begun time.Time `json:"-"` // on the manager: when the request began to arrive; zero: now
 
-	key    join.Hash // with Signed: of the secret
-	proved bool      // on the manager: the request was signed with the token
+	key join.Hash // with Signed: of the secret
 }
 
 // JoinAnswer makes a server a node of the cluster.
 type JoinAnswer struct {
-	Signed // if the request was signed: the whole answer
+	Signed // the whole answer
 
 	NodeID      string         `json:"node_id"`
 	Name        string         `json:"name"`
@@ -477,8 +461,8 @@ type JoinAnswer struct {
 	Left        uint64         `json:"left"`             // entries of the log that it will not replay
 	Missed      []uint64       `json:"missed,omitempty"` // the first of those that the node had whose place it takes
 	Checks      []prereq.Check `json:"checks"`
-	Again       bool           `json:"again"`          // this key had joined already
-	Uses        *prereq.Usage  `json:"uses,omitempty"` // nil from earlier versions
+	Again       bool           `json:"again"` // this key had joined already
+	Uses        *prereq.Usage  `json:"uses,omitempty"`
 }
 
 // RenewRequest asks for a new certificate, for the key that signed the request.

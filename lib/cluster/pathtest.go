@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"net/netip"
-	"time"
 
 	"iwx/lib/lb/health"
 )
@@ -12,10 +11,9 @@ import (
 // routing. It also reports which of the manager's packets to the virtual IPs arrive. A path test
 // changes nothing.
 type PathTest struct {
-	Until time.Time        `json:"-"`     // when the order for a node of version 0.1 expires
 	Nonce string           `json:"nonce"` // in every packet of this path test with this node
 	Paths []TestedPath     `json:"paths"`
-	Ports []netip.AddrPort `json:"ports"` // to connect to, as a visitor would; only for nodes with host.Facts.Network
+	Ports []netip.AddrPort `json:"ports"` // to connect to, as a visitor would
 }
 
 // TestedPath is a virtual IP, and the manager's own address in the same network.

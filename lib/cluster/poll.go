@@ -258,12 +258,10 @@ func (m *Manager) answer(ctx context.Context, v *view, id string, req *PollReque
 		return nil, err
 	}
 	a := &PollAnswer{Time: m.Now().UnixMilli(), Epoch: v.epoch, Head: v.head.Seq, Orders: n.Orders}
-	// A node that reports no version does not know profiles.
 	if rev := v.profile[id]; rev != nil && req.Profile != "" && req.Profile != rev.Version {
 		a.Profile = rev
 	}
 	a.Orders.WaitAt = v.waitAt[id]
-	a.Orders.trimForV01(req, m.Now())
 	if n.Membership == Leaving {
 		a.Profile = nil // it removes what it has applied
 		a.Orders.Trouble = TroubleLeaving

@@ -160,65 +160,6 @@ func TestPollOrders(t *testing.T) {
 	})
 }
 
-// TestPollLook: a node gets the order to check its sites, unless its version does not know this
-// order: it would not confirm the order, and get it again and again.
-func TestPollLook(t *testing.T) {
-	onManager(t, func(t *testing.T, l *lab) {
-		s := l.joined("web1")
-		ask := func(knows bool, orders cluster.Orders) *cluster.PollAnswer {
-			begun := time.Now()
-			a, err := l.Poll(t.Context(), s.id, s.remote, &cluster.PollRequest{Instance: s.instance, SiteChecks: knows, Orders: orders, Wait: 60000})
-			must(t, err)
-			if waited, ordered := time.Since(begun) == time.Minute, a.Orders != orders; waited == ordered {
-				t.Errorf("a node that knows: %v, and of orders %+v, was answered after %s with %+v", knows, orders, time.Since(begun), a.Orders)
-			}
-			return a
-		}
-		number, err := l.store.AskSiteCheck(t.Context(), []string{s.id}, time.Now())
-		must(t, err)
-		l.refresh()
-		if a := ask(true, cluster.Orders{}); a.Orders.SiteCheck != number {
-			t.Errorf("orders %+v, want to look %d", a.Orders, number)
-		}
-		ask(true, cluster.Orders{SiteCheck: number})
-		ask(false, cluster.Orders{})
-	})
-}
-
-// TestPollPathTest: a node gets the order for a path test until that ends, unless the node's
-// version does not know such orders.
-func TestPollPathTest(t *testing.T) {
-	onManager(t, func(t *testing.T, l *lab) {
-		s := l.joined("web1")
-		ask := func(knows bool, orders cluster.Orders) string {
-			a, err := l.Poll(t.Context(), s.id, s.remote, &cluster.PollRequest{Instance: s.instance, PathTests: knows, Orders: orders, Wait: 1000})
-			must(t, err)
-			return a.Orders.PathTest
-		}
-		pathTest := (&cluster.PathTest{Until: time.Now().Add(time.Minute), Nonce: "abc"}).String()
-		must(t, l.store.AskPathTest(t.Context(), map[string]string{s.id: pathTest}))
-		l.refresh()
-		if got := ask(true, cluster.Orders{}); got != pathTest {
-			t.Errorf("the order is %q", got)
-		}
-		if got := ask(false, cluster.Orders{}); got != "" {
-			t.Errorf("a node that knows no path tests gets %q", got)
-		}
-		time.Sleep(time.Minute)
-		if got := ask(true, cluster.Orders{PathTest: pathTest}); got != "" {
-			t.Errorf("the order is %q after the end", got)
-		}
-		ahead := (&cluster.PathTest{Until: time.Now().Add(time.Hour), Nonce: "abc"}).String()
-		for order, what := range map[string]string{"": "withdrawn", "from a later version": "not readable", ahead: "by a clock that was ahead"} {
-			must(t, l.store.AskPathTest(t.Context(), map[string]string{s.id: order}))
-			l.refresh()
-			if got := ask(true, cluster.Orders{PathTest: pathTest}); got != "" {
-				t.Errorf("the order is %q when it is %s", got, what)
-			}
-		}
-	})
-}
-
 // TestPages follows a long log with large and small entries from the start.
 func TestPages(t *testing.T) {
 	onManager(t, func(t *testing.T, l *lab) {

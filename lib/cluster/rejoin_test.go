@@ -17,7 +17,7 @@ func TestRejoin(t *testing.T) {
 		l.add(queue.Members(), 1)
 		rejoin := func(k *cluster.Token) { k.Rejoin = s.id }
 		whole := l.server()
-		whole.req.NodeID, whole.req.Facts = s.id, s.req.Facts
+		whole.req.NodeID, whole.req.Facts.MachineID = s.id, s.req.Facts.MachineID
 		must(t, l.store.SaveSilence(t.Context(), map[string]time.Time{s.id: time.Now()}))
 		l.mustJoin(whole, l.invite("web1", rejoin))
 		if whole.id != s.id || whole.answer.Start != 1 {

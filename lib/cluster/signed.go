@@ -9,7 +9,6 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"iwx/lib/cluster/join"
@@ -67,35 +66,22 @@ func (m *Manager) sign(id string, asked []byte, answer any) (Signed, error) {
 type Verifier struct {
 	logKey        ed25519.PublicKey
 	cluster, node string
-	signs         atomic.Bool
-	first         func(context.Context) error
 }
 
-// NewVerifier returns the verifier of the node. If Identity.Signs is false, it calls first at the
-// first signed answer, to record that the manager signs. From then on, unsigned answers are
-// refused: otherwise an attacker who controls iwx-api could pretend that it is of an earlier
-// version.
-func NewVerifier(id *Identity, first func(context.Context) error) *Verifier {
-	v := &Verifier{logKey: id.LogKey, cluster: id.ClusterID, node: id.NodeID, first: first}
-	v.signs.Store(id.Signs)
-	return v
+// NewVerifier returns the verifier of the node.
+func NewVerifier(id *Identity) *Verifier {
+	return &Verifier{logKey: id.LogKey, cluster: id.ClusterID, node: id.NodeID}
 }
 
-// Verified verifies and decodes the manager's answer to a request. The answer of a manager of an
-// earlier version is returned unverified, as is every answer if v is nil.
+// Verified verifies and decodes the manager's answer to a request. If v is nil, it returns the answer unverified.
 func Verified[A any, P interface {
 	*A
 	statement() *Signed
-}](ctx context.Context, v *Verifier, request interface{ asked() []byte }, got P) (P, error) {
-	s := got.statement()
-	if v == nil || s.Signature == nil && !v.signs.Load() {
+}](v *Verifier, request interface{ asked() []byte }, got P) (P, error) {
+	if v == nil {
 		return got, nil
 	}
-	if s.Signature == nil {
-		return nil, Refuse(Distrusted, "check the manager by running there: iwx-cluster-setup status\n"+
-			"if iwx was downgraded there, reinstall the current version, or rejoin this node: iwx-node add NAME --rejoin",
-			"ignoring the manager's response: it is not signed, but earlier responses were")
-	}
+	s := got.statement()
 	text := []byte(s.Text)
 	err := pki.VerifyAnswer(v.logKey, pki.Statement{ClusterID: v.cluster, NodeID: v.node, Asked: request.asked(), Text: text}, s.Signature)
 	answer := P(new(A))
@@ -104,12 +90,6 @@ func Verified[A any, P interface {
 	}
 	if err != nil {
 		return nil, Refuse(Distrusted, "on the manager: iwx-cluster-setup status", "ignoring the manager's response: %v", err)
-	}
-	if !v.signs.Load() {
-		if err := v.first(ctx); err != nil {
-			return nil, err
-		}
-		v.signs.Store(true)
 	}
 	return answer, nil
 }
@@ -131,12 +111,8 @@ func Prove(cert *tls.Certificate, path, challenge, text string) ([]byte, error) 
 }
 
 // checkProof refuses a request unless proof is the node's signature of path, text and its present challenge
-// (see Prove), by the key of shown, its certificate. A node that has never asked for signed answers is of an
-// earlier version, and need not sign.
+// (see Prove), by the key of shown, its certificate.
 func (m *Manager) checkProof(ctx context.Context, n *Registration, shown *x509.Certificate, path, text string, proof []byte) error {
-	if proof == nil && !n.Proves {
-		return nil
-	}
 	id, err := m.Signer.CheckNode(shown)
 	if err == nil && id != n.ID {
 		err = fmt.Errorf("the certificate belongs to another node")
@@ -150,7 +126,7 @@ func (m *Manager) checkProof(ctx context.Context, n *Registration, shown *x509.C
 		}, proof)
 	}
 	if err != nil {
-		err := Refuse(RefusedCert, "try again; if iwx was downgraded on the node, reinstall the current version",
+		err := Refuse(RefusedCert, "try again",
 			"cannot verify that the request comes from node %s: %v", n.Name, err)
 		m.Refused(n.ID, err)
 		return err
@@ -184,14 +160,12 @@ const (
 
 // Sign returns the request in the form that is sent: signed with the token, without its secret.
 // With the secret, an attacker who controls iwx-api could join, or forge the answer, whose log key
-// the node trusts from then on. A manager of an earlier version still gets the secret.
+// the node trusts from then on.
 func (r *JoinRequest) Sign() (*JoinRequest, error) {
-	if !join.TakesSignature(r.TokenID) || len(r.Secret) != len(join.Secret{}) {
-		return r, nil
+	if len(r.Secret) != len(join.Secret{}) {
+		return nil, fmt.Errorf("token %.16q has no valid secret", r.TokenID)
 	}
-	plain := *r
-	plain.Secret = nil
-	text, err := json.Marshal(&plain)
+	text, err := json.Marshal(r)
 	key := join.Secret(r.Secret).Hash()
 	signed := Signed{Text: string(text), Signature: key.Sign(aboutRequest, text)}
 	return &JoinRequest{Signed: signed, TokenID: r.TokenID, key: key}, err
@@ -200,18 +174,11 @@ func (r *JoinRequest) Sign() (*JoinRequest, error) {
 // Invitation returns the proof that the server has a token. The manager checks it before it reads
 // the request, see Manager.MayJoin.
 func (r *JoinRequest) Invitation() []byte {
-	if r.Signature == nil {
-		return r.Secret
-	}
 	return r.key.Sign(aboutInvitation)
 }
 
-// Verified verifies and decodes the answer to a request that Sign has returned. Signature is set
-// in the result if the answer was signed.
+// Verified verifies and decodes the answer to a request that Sign has returned.
 func (r *JoinRequest) Verified(got *JoinAnswer) (*JoinAnswer, error) {
-	if r.Signature == nil {
-		return got, nil
-	}
 	answer := &JoinAnswer{}
 	err := fmt.Errorf("it is not signed with the token")
 	if hmac.Equal(got.Signature, r.key.Sign(aboutAnswer, r.Signature, []byte(got.Text))) {
@@ -220,7 +187,6 @@ func (r *JoinRequest) Verified(got *JoinAnswer) (*JoinAnswer, error) {
 	if err != nil {
 		return nil, Refuse(Distrusted, "on the manager: iwx-cluster-setup status", "ignoring the manager's response: %v", err)
 	}
-	answer.Signature = got.Signature
 	return answer, nil
 }
 
@@ -231,16 +197,17 @@ func (t *Token) hasSigned(signature []byte, about string, parts ...[]byte) bool 
 
 // open verifies and decodes a request to join that was signed with the token. It fails if t is nil.
 func (t *Token) open(r *JoinRequest) (*JoinRequest, error) {
-	plain := &JoinRequest{}
-	if !t.hasSigned(r.Signature, aboutRequest, []byte(r.Text)) {
-		// Have checkToken word the refusal: it treats a request without a secret like a wrong secret.
-		_, err := (&admission{req: &JoinRequest{TokenID: r.TokenID}}).checkToken(t)
-		return nil, err
+	if t == nil {
+		return nil, unknownToken(r.TokenID)
 	}
+	if !t.hasSigned(r.Signature, aboutRequest, []byte(r.Text)) {
+		return nil, Refuse(RefusedToken, fmt.Sprintf(hintNewToken, t.Name), "incorrect secret for token %s", t.ID)
+	}
+	plain := &JoinRequest{}
 	if err := json.Unmarshal([]byte(r.Text), plain); err != nil {
 		return nil, Refuse(RefusedMalformed, "", "cannot read the request: %v", err)
 	}
-	plain.TokenID, plain.Begun, plain.proved = t.ID, r.Begun, true
+	plain.TokenID, plain.Begun = t.ID, r.Begun
 	return plain, nil
 }
 

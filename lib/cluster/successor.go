@@ -85,7 +85,7 @@ func (m *Manager) Fence(ctx context.Context, id string, req *TailRequest) error 
 		return Refuse(RefusedMalformed, "", "the proof of epoch %d: %v", last.Epoch, err)
 	}
 	// Find out whether this manager's epoch began after the node's, whose epoch record is the first of the
-	// page. Nodes of earlier versions send only their last record, which does not have the time.
+	// page.
 	oursIsLater, reason := false, ""
 	if first := &page.Records[0]; first.Kind == queue.KindEpoch {
 		if theirs, err := queue.DecodeEpoch(first.Body); err == nil && page.Verify(theirs.Parent) == nil {

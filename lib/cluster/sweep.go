@@ -125,7 +125,7 @@ func (n *Node) FormerAddress(to netip.Addr) netip.Addr {
 
 // Moved reports whether the node no longer needs its former address: it
 // connects from its own, its mounts work, and it does not have the former one
-// any more. The addresses of a node of an earlier version are unknown.
+// any more. Its addresses are unknown until it has reported its facts.
 func (n *Node) Moved() bool {
 	if n.QueueState() == StateUnreachable || n.SourceAddr != n.Address || converge.WorstMount(n.Status.Mounts) != nil {
 		return false

@@ -307,7 +307,7 @@ func TestNotAMember(t *testing.T) {
 		deleted, left := l.joined("web1"), l.joined("web2")
 		parked := l.park(t.Context(), deleted, time.Minute)
 		must(t, l.store.EndMembership(t.Context(), deleted.id, cluster.Deleted, "root on mgr", time.Now()))
-		must(t, l.Leave(t.Context(), left.id, nil, &cluster.LeaveRequest{})) // this lets the polls see both
+		l.leave(left) // this lets the polls see both
 		synctest.Wait()
 		at := stamped()
 		independent := "make this a standalone server again: iwx-cluster-setup reset"
@@ -388,7 +388,7 @@ func TestSummary(t *testing.T) {
 	onManager(t, func(t *testing.T, l *lab) {
 		l.joined("web1")
 		l.add(queue.Members(), 1)
-		must(t, l.Leave(t.Context(), l.joined("web2").id, nil, &cluster.LeaveRequest{}))
+		l.leave(l.joined("web2"))
 		if head, members := l.Head().Seq, len(l.Members()); head != 1 || members != 1 {
 			t.Errorf("%d entries, %d members", head, members)
 		}

@@ -97,9 +97,6 @@ func digest(data []byte) string {
 // taken back in reverse.
 type Document struct {
 	Items []Item `json:"items"`
-
-	// Unknown has the items that are left out, since the server's version of iwx does not know them.
-	Unknown []Item `json:"-"`
 }
 
 // Version returns a digest of the document's JSON, 12 hexadecimal digits. A restored manager,

@@ -121,9 +121,6 @@ func (c *Cluster) addRelay(profile *items, id string, addr netip.Addr) {
 // the relay gets an item for each of its other services too.
 func (c *Cluster) addClientAddresses(profile *items, id string, addr netip.Addr) {
 	web := c.forwardedFor(id)
-	if n := c.member(id); n != nil && n.Network == nil { // Its version knows only the balancers.
-		web = siteitem.ClientAddress{Balancers: web.Balancers}
-	}
 	if len(web.CDN)+len(web.Balancers) > 0 {
 		profile.add(siteitem.ClientAddressItem("http", web))
 	}

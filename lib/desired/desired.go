@@ -99,7 +99,10 @@ func LoadTraffic(ctx context.Context, s *local.Server, nodes []cluster.Node) (*C
 	}
 	registered := lists.ByKey(registrations, func(r cluster.Registration) string { return r.ID })
 	members := lists.Map(nodes, func(n cluster.Node) cluster.Registration {
-		return cluster.Registration{ID: n.ID, Name: n.Name, Membership: n.Membership, Address: n.Address, FormerAddr: n.FormerAddr, Network: registered[n.ID].Network}
+		return cluster.Registration{
+			ID: n.ID, Name: n.Name, Membership: n.Membership, Address: n.Address, FormerAddr: n.FormerAddr,
+			Protocol: registered[n.ID].Protocol, Network: registered[n.ID].Network,
+		}
 	})
 	return load(ctx, s, members)
 }
@@ -211,7 +214,7 @@ type Cluster struct {
 }
 
 // Documents returns the profile of each member, by node id. That of a leaving node is empty, so that it
-// removes what it has applied. Items that a node's version does not know go into Document.Unknown.
+// removes what it has applied.
 func (c *Cluster) Documents() (map[string]converge.Document, error) {
 	documents := make(map[string]converge.Document, len(c.Members))
 	reporters, visitors := c.reporters(), c.visitorItems()
@@ -254,16 +257,10 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		}
 		c.addEndpoint(&profile, n.ID, n.Address)
 		if c.DNS != nil {
-			key := c.TransferKey(n)
-			if n.SharesKey {
-				key.Name = "" // the node knows no names of keys
-			}
-			profile.add(converge.Make(dnsitem.Kind, "zones", dnsitem.Secondary{Primaries: primaries, Key: key}))
+			profile.add(converge.Make(dnsitem.Kind, "zones", dnsitem.Secondary{Primaries: primaries, Key: c.TransferKey(n)}))
 		}
 		c.addWeb(&profile)
-		if n.MailRelay { // an older node is not reported for lacking it: its sites work as before
-			c.addLocalhost(&profile)
-		}
+		c.addLocalhost(&profile)
 		c.addPasswords(&profile)
 		// Some nodes alert the administrators when the manager is silent.
 		var alerts []string
@@ -274,9 +271,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		c.addMail(&profile, n, alerts)
 		c.addClientAddresses(&profile, n.ID, n.Address)
 		c.addDefaultHost(&profile, n.Address)
-		if n.SelfTests { // An older node stays in the pools without one.
-			c.addSelfTest(&profile, n.ID, n.Address)
-		}
+		c.addSelfTest(&profile, n.ID, n.Address)
 		profile.addAll(visitors)
 		if n.ID == c.Standby.Node {
 			spec := standby.Spec{Directory: c.Config.Standby.Directory, Interval: c.Config.Standby.Interval, Shares: c.Mirrored()}
@@ -289,15 +284,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		if profile.err != nil {
 			return nil, profile.err
 		}
-		var doc converge.Document
-		for _, item := range profile.list {
-			if knows(n, item) {
-				doc.Items = append(doc.Items, item)
-			} else {
-				doc.Unknown = append(doc.Unknown, item)
-			}
-		}
-		documents[n.ID] = doc
+		documents[n.ID] = converge.Document{Items: profile.list}
 	}
 	return documents, nil
 }
@@ -306,7 +293,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 const mostReporters = 2
 
 // reporters returns the ids of the nodes that tell the administrators when the manager is silent: the
-// standby, the witness, then others by name. A node needs a version that knows the item.
+// standby, the witness, then others by name.
 func (c *Cluster) reporters() (ids []string) {
 	if spec := alert.Spec(c.Config.Alert); len(spec.Channels()) == 0 {
 		return nil
@@ -314,7 +301,7 @@ func (c *Cluster) reporters() (ids []string) {
 	for i := range c.Members {
 		n := &c.Members[i]
 		switch {
-		case n.Membership != cluster.Member || !n.Mail: // the version that knows mail also knows alerts
+		case n.Membership != cluster.Member:
 		case n.ID == c.Standby.Node:
 			ids = slices.Insert(ids, 0, n.ID)
 		default:

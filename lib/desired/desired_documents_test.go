@@ -20,7 +20,6 @@ import (
 	"iwx/lib/lb/vip"
 	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/conf"
-	"iwx/lib/sys/host"
 )
 
 // shop returns a cluster of n nodes with the default settings.
@@ -184,7 +183,7 @@ func TestClients(t *testing.T) {
 	for _, tt := range tests {
 		c := shop(t, 2)
 		c.Identity.Address = netip.MustParseAddr("192.0.2.9")
-		c.Members[0].Network, c.Members[1].Network = &host.Network{Relay: true}, &host.Network{}
+		c.Members[0].Protocol, c.Members[1].Protocol = cluster.Protocol, cluster.ProtocolOldest
 		c.Balancing = tt.setup
 		if tt.change != nil {
 			tt.change(c)
@@ -292,17 +291,14 @@ func TestMirrored(t *testing.T) {
 	}
 }
 
-// TestReporters: the standby and another node report a silent manager, if their version can.
+// TestReporters: the standby and another node report a silent manager.
 func TestReporters(t *testing.T) {
 	c := shop(t, 4)
-	for i := range c.Members {
-		c.Members[i].Mail = i > 0
-	}
 	c.Standby.Node = "n3"
 	for _, tt := range []struct {
 		mail          []string
 		witness, want string
-	}{{nil, "", "[]"}, {[]string{"ops@example.org"}, "", "[n1 n3]"}, {[]string{"ops@example.org"}, "n2", "[n2 n3]"}} {
+	}{{nil, "", "[]"}, {[]string{"ops@example.org"}, "", "[n0 n3]"}, {[]string{"ops@example.org"}, "n2", "[n2 n3]"}} {
 		c.Config.Alert.Mail, c.Failover.Witness = tt.mail, tt.witness
 		documents, err := c.Documents()
 		if err != nil {

@@ -49,12 +49,7 @@ func loadDNS(ctx context.Context, s *local.Server, members []cluster.Registratio
 	if d.Outside, err = outsideServers(ctx, s); err != nil {
 		d.OutsideFault = fault.Message(err)
 	}
-	var nodes []string
-	for i := range members {
-		if !members[i].SharesKey { // a daemon of the first release takes any key in the state for the one of all
-			nodes = append(nodes, members[i].ID)
-		}
-	}
+	nodes := lists.Map(members, func(n cluster.Registration) string { return n.ID })
 	d.Keys, err = s.Store.TransferKeys(ctx, nodes, func() string {
 		key := make([]byte, sha256.Size) // the size of the hash, RFC 2104 §3
 		_, _ = rand.Read(key)            // it never fails
@@ -102,7 +97,7 @@ func (c *Cluster) Secondaries() []dnsitem.Peer {
 
 // TransferKey returns the key for zone transfers of a node, or of the manager for nil.
 func (c *Cluster) TransferKey(n *cluster.Registration) dnsitem.Key {
-	if n == nil || n.SharesKey {
+	if n == nil {
 		return dnsitem.Key{Name: dnsitem.KeyName, Secret: c.DNS.Keys[""]}
 	}
 	return dnsitem.Key{Name: n.Name + "." + dnsitem.KeyName, Secret: c.DNS.Keys[n.ID]}

@@ -33,12 +33,11 @@ func TestDNS(t *testing.T) {
 	}
 	c.Identity.Address = netip.MustParseAddr("192.0.2.9")
 	c.DNS = &desired.DNS{Keys: map[string]string{"": "b3du", "n0": "c2VjcmV0", "n1": "b3RoZXI="}, Revision: 7}
-	c.Members[1].SharesKey = true
 	documents, err := c.Documents()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for node, key := range map[string]string{"n0": `"key_name":"web0.iwx","key":"c2VjcmV0"`, "n1": `"key":"b3du"`} {
+	for node, key := range map[string]string{"n0": `"key_name":"web0.iwx","key":"c2VjcmV0"`, "n1": `"key_name":"web1.iwx","key":"b3RoZXI="`} {
 		if got, want := specOf(documents[node]), `{"primaries":["192.0.2.9","192.0.2.10"],`+key+`}`; got != want {
 			t.Errorf("%s: got  %s\nwant %s", node, got, want)
 		}
@@ -46,27 +45,6 @@ func TestDNS(t *testing.T) {
 	own, err := c.Manager()
 	if spec := specOf(own); err != nil || spec == "" || len(spec) > 20 {
 		t.Errorf("the manager gets %q, %v", spec, err)
-	}
-}
-
-// TestFirstRelease: a node of the first release gets only items that it knows, and its manager's key.
-// No other key is made for it: the daemon of that release would take it for its own.
-func TestFirstRelease(t *testing.T) {
-	c := shop(t, 2)
-	c.Sites, c.Members[1].SharesKey = true, true
-	documents, err := c.Documents()
-	const late = "client-address default-host"
-	if err != nil || !slices.Contains(kinds(documents["n0"]), late) || slices.Contains(kinds(documents["n1"]), late) {
-		t.Errorf("%q, %q, %v", kinds(documents["n0"]), kinds(documents["n1"]), err)
-	}
-	if left := documents["n1"].Unknown; len(left) != 1 || left[0].String() != late || documents["n0"].Unknown != nil {
-		t.Errorf("left out: %v, %v", left, documents["n0"].Unknown)
-	}
-	n := newNameserver(t)
-	n.members[1].SharesKey = true
-	known, err := desired.LoadFor(t.Context(), n.Server, n.members)
-	if err != nil || known.DNS.Keys[""] == "" || known.DNS.Keys["n0"] == "" || len(known.DNS.Keys) != 2 {
-		t.Errorf("%v, %v", known.DNS, err)
 	}
 }
 

@@ -29,19 +29,12 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 	addresses := []netip.Addr{c.ownAddress(), spec.Manager}
 	if n != nil {
 		addresses = []netip.Addr{n.Address}
-		if n.MailRelay {
-			spec.MessageMiB, spec.Proxy, spec.Certified = c.Config.Mail.MessageMiB, c.mailProxy(n.ID, n.Address), true
-		}
+		spec.MessageMiB, spec.Proxy, spec.Certified = c.Config.Mail.MessageMiB, c.mailProxy(n.ID, n.Address), true
 	} else {
 		spec.Nodes, spec.FormerNodeAddr, spec.SiteHourly = c.senders(), c.ownAddress(), c.Config.Mail.SiteHourly
 		spec.SiteUIDs = c.siteUIDs()
 		spec.Expiry = mailitem.Expiry{Junk: c.Config.Mail.ExpireJunk, Trash: c.Config.Mail.ExpireTrash}
 		spec.AccountHourly, spec.SRSDomain = c.Config.Mail.AccountHourly, c.Config.Mail.SRSDomain
-		spec.CertifiedNodes = slices.DeleteFunc(c.senders(), func(p netip.Prefix) bool {
-			return slices.ContainsFunc(c.Members, func(n cluster.Registration) bool {
-				return !n.MailRelay && slices.Contains([]netip.Addr{n.Address, n.FormerAddr, n.SourceAddr}, p.Addr())
-			})
-		})
 		spec.MessageMiB = c.Config.Mail.MessageMiB
 	}
 

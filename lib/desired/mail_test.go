@@ -59,27 +59,6 @@ func TestMailAddresses(t *testing.T) {
 	}
 }
 
-// TestCertifiedNodes: a node of an earlier version stays trusted by its address, and gets no field that it lacks.
-func TestCertifiedNodes(t *testing.T) {
-	config, err := conf.Parse("iwx.toml", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := &Cluster{Identity: &cluster.Identity{Manager: netip.MustParseAddrPort("192.0.2.1:2480")}, Config: config, Mail: Mail{Revision: "r1"}, Members: []cluster.Registration{
-		{Address: netip.MustParseAddr("192.0.2.11"), Mail: true}, {Address: netip.MustParseAddr("192.0.2.12"), Mail: true, MailRelay: true},
-	}}
-	var profile items
-	var manager mailitem.Spec
-	c.addMail(&profile, nil, nil)
-	c.addMail(&profile, &c.Members[0], nil)
-	if err := profile.list[0].Decode(&manager); err != nil || fmt.Sprint(manager.CertifiedNodes) != "[192.0.2.12/32]" {
-		t.Errorf("%+v, %v", manager, err)
-	}
-	if got := string(profile.list[1].Spec); got != `{"manager":"192.0.2.1","local":["127.0.0.0/8","::1/128"],"revision":"r1"}` {
-		t.Error(got)
-	}
-}
-
 // TestOtherMailAddresses: the manager accepts mail at all its addresses, unless it leaves some to HAProxy.
 func TestOtherMailAddresses(t *testing.T) {
 	present := []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("fe80::1"), netip.MustParseAddr("198.51.100.7")}

@@ -28,7 +28,7 @@ func (c *Cluster) addManagerStorage(profile *items) {
 	}
 	clients := c.memberAddresses()
 	for _, path := range c.Config.Storage.Paths() {
-		profile.add(storage.ExportItem(c.Identity.ClusterID, path, clients, c.delegates()))
+		profile.add(storage.ExportItem(c.Identity.ClusterID, path, clients, c.Config.Storage.Delegations))
 	}
 }
 
@@ -42,20 +42,15 @@ func (c *Cluster) memberAddresses() (list []netip.Addr) {
 	return slices.Compact(list)
 }
 
-// delegates reports whether the nodes may hold delegations. An older one would not refresh its cache under a lock.
-func (c *Cluster) delegates() bool {
-	return c.Config.Storage.Delegations && !slices.ContainsFunc(c.Members, func(n cluster.Registration) bool { return !n.SelfTests })
-}
-
 // addMounts adds the items of a node that mounts the shares, or of the manager if n is nil. The standby uses the manager's
-// Ceph key, unless its version is too old to take over.
+// Ceph key.
 func (c *Cluster) addMounts(profile *items, n *cluster.Registration) {
 	settings := c.Config.Storage
 	if c.Sandboxed || !settings.Enabled {
 		return
 	}
-	settings.Server, settings.Delegations = cmp.Or(settings.Server, c.Identity.Manager.Addr().String()), c.delegates()
-	mounts, err := storage.Mounts(settings, n == nil || n.ID == c.Standby.Node && n.FetchesKey)
+	settings.Server = cmp.Or(settings.Server, c.Identity.Manager.Addr().String())
+	mounts, err := storage.Mounts(settings, n == nil || n.ID == c.Standby.Node)
 	if err != nil {
 		profile.add(converge.Item{}, err)
 	}

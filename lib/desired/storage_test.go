@@ -113,10 +113,9 @@ func TestManagersCephKey(t *testing.T) {
 	c.Standby.Node = "standby"
 	c.Config.Storage = conf.Storage{Enabled: true, Type: "ceph", Server: "mon", Shares: []conf.Share{{Path: "/srv/iwx"}}, CephKey: ring("manager"), CephNodeKey: ring("node")}
 	for n, want := range map[*cluster.Registration]string{
-		nil:                               `AAmanager"},"manager_key"`,
-		{ID: "standby", FetchesKey: true}: `{"name":"manager","secret":""},"manager_key"`,
-		{ID: "standby"}:                   `AAnode"}}`,
-		{ID: "other", FetchesKey: true}:   `AAnode"}}`,
+		nil:             `AAmanager"},"manager_key"`,
+		{ID: "standby"}: `{"name":"manager","secret":""},"manager_key"`,
+		{ID: "other"}:   `AAnode"}}`,
 	} {
 		var profile items
 		if c.addMounts(&profile, n); !strings.Contains(lines(profile.list), want) {

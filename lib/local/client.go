@@ -36,7 +36,7 @@ func (s *Server) ManagerClient(ctx context.Context, creds *pki.Credentials, now 
 		return nil, err
 	}
 	client := api.NewClient(id.ManagerAddresses(), id.Address, config)
-	client.Verifier = cluster.NewVerifier(id, s.Store.ManagerSigns)
+	client.Verifier = cluster.NewVerifier(id)
 	return client, nil
 }
 

@@ -124,7 +124,7 @@ type Directory struct {
 	ReusedUsers []string          `json:"-"`
 
 	// ReplacesSenders says that the manager replaces an envelope sender that a site may not use, so sendmail(1) need not
-	// refuse it. Version 0.1 does not.
+	// refuse it.
 	ReplacesSenders bool `json:"replaces_senders,omitempty"`
 }
 

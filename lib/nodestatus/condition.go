@@ -21,6 +21,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/suite"
 	"iwx/lib/sys/wait"
 )
 
@@ -113,12 +114,14 @@ func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition
 	}
 	if n.Status.Mirror != nil {
 		list = append(list, Standby(n.Status.Mirror, now)...)
-		// It is only a note, so that it does not hold up iwx-node upgrade. Version 0.1 knows only schema 33 of the state.
-		if v := n.Status.Version; strings.HasPrefix(v, "0.1.") || v == "0.1-dev" {
-			list = slices.DeleteFunc(list, func(c condition.Condition) bool { return c.Item == "ceph key" }) // It gets that after the upgrade.
-			list = append(list, condition.Condition{Kind: condition.KindStandby, Item: "iwx", State: "too old", Advice: true,
-				Detail: "it cannot read the manager's backups, and so cannot take over, until you run iwx-node upgrade " + n.Name})
-		}
+	}
+	// The manager's package prevents this, but the backup of an older cluster can be restored.
+	if suite.IsTooOld(n.Status.Version) {
+		list = append(list, condition.Condition{
+			Kind: condition.KindProfile, Item: "iwx", State: converge.StateNeedsUpgrade, Severity: condition.Failed,
+			Detail: fmt.Sprintf("it has version %s, but this manager works only with %s and later", n.Status.Version, suite.Oldest),
+			Hint:   "install this version of iwx on {nodes}",
+		})
 	}
 	list = slices.Concat(list, MailLimits(n.Status.MailLimits), LateMail(n.Status.LateMail), HeldMail("", n.Status.HeldMail, now))
 	list = slices.Concat(list, OpenProxy(n.Status.OpenProxy), webConditions(n.Status.SilentWeb), blockConditions(n.Status.BlockFaults))

@@ -140,8 +140,7 @@ func addReasons(nodes []cluster.Node, now time.Time) {
 }
 
 // SetDesired updates the profile status of each node to the version that the present settings demand,
-// since the node's report may be older. It adds a "needs upgrade" result for each item that the node's
-// version of iwx does not know. Call it on the manager.
+// since the node's report may be older. Call it on the manager.
 func SetDesired(ctx context.Context, server *local.Server, nodes []cluster.Node) error {
 	known, err := desired.Load(ctx, server)
 	if err != nil {
@@ -155,9 +154,6 @@ func SetDesired(ctx context.Context, server *local.Server, nodes []cluster.Node)
 		doc, is := documents[nodes[i].ID]
 		if s := nodes[i].Status.Profile; is && s != nil {
 			s.Desired = doc.Version()
-			for _, item := range doc.Unknown {
-				s.Items = append(s.Items, converge.Result{Kind: item.Kind, Name: item.Name, State: converge.StateNeedsUpgrade, Error: "its version of iwx does not support this"})
-			}
 		}
 	}
 	return nil

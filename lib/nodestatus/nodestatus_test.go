@@ -296,12 +296,14 @@ func TestRestartedNodeWithNothingToReplayIsCurrent(t *testing.T) {
 	}
 }
 
-func TestStandbyOfAnEarlierVersion(t *testing.T) {
-	for version, want := range map[string]bool{"0.1.2619": true, "0.2.2700": false, "0.10.1": false} {
+func TestNodeThatIsTooOld(t *testing.T) {
+	for version, want := range map[string]bool{
+		"0.1.2619": true, "0.1-dev": true, "0.2.3204": true, "0.2.3387": false, "0.2.3388+local": false, "0.2-dev": false, "0.10.1": false, "": false,
+	} {
 		r := row("web1", "current")
-		r.Status.Version, r.Status.Mirror = version, &cluster.MirrorStatus{}
-		if slices.ContainsFunc(seen(t, r)[0].Conditions, func(c condition.Condition) bool { return c.State == "too old" }) != want {
-			t.Errorf("%s: too old should be %t", version, want)
+		r.Status.Version = version
+		if slices.ContainsFunc(seen(t, r)[0].Conditions, func(c condition.Condition) bool { return c.State == "needs upgrade" }) != want {
+			t.Errorf("%s: needs upgrade should be %t", version, want)
 		}
 	}
 }

@@ -2,7 +2,6 @@ package queue
 
 import (
 	"bytes"
-	_ "embed"
 	"encoding/json"
 	"fmt"
 	"path"
@@ -73,16 +72,11 @@ type Item struct {
 	Content      []byte // of a file; the target of a link
 }
 
-// pushScript passes its arguments to iwx-queue unpack. Where iwx is too old for that, it does the work itself. One
-// entry thus serves every version, also that of a node which joins later.
-//
-//go:embed push.sh
-var pushScript string
-
-// pushMarker is $0 of the script. It identifies the layout of the arguments.
+// pushMarker is $0 of the shell script that releases up to 0.2.3387 queued for a push. It passes its arguments to
+// iwx-queue unpack.
 const pushMarker = "iwx-push-1"
 
-// Numbers of arguments of the script.
+// Numbers of arguments of iwx-queue unpack.
 const (
 	pushArgs = 3 // come first
 	itemArgs = 8 // follow for each item
@@ -101,10 +95,9 @@ func (p *Push) Args() (args []string, stdin []byte) {
 	return args, stdin
 }
 
-// Command returns the command line, the environment and the standard input of the entry for the push. A node that is
-// too old to delete or undo rejects the flag for that, and so halts without changing anything.
+// Command returns the command line, the environment and the standard input of the entry for the push.
 func (p *Push) Command() (argv, env []string, stdin []byte) {
-	argv = []string{"sh", "-c", pushScript, pushMarker}
+	argv = []string{"iwx-queue", "unpack", "--exact=false", "--"} // Push expects four words before the arguments.
 	if p.IsUndo() {
 		argv = []string{"iwx-queue", "unpack", "--undo=" + p.Undoes.String(), "--"}
 	} else if p.Exact {

@@ -163,10 +163,8 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		n.when("readiness", n.hasEndpoint, readiness.Run),
 		duty("wake", n.wake),
 		duty("tell", n.showStatus),
-		duty("path tests", n.pathTests.Run), // for a manager of version 0.1
 		duty("jobs", n.jobs.Run),
 		duty("channel", n.serveChannel),
-		duty("logs", n.logs.Run), // for a manager of version 0.1
 		n.while("mail guard", n.hasMail, (&mailnode.Guard{Server: s, Log: log, Creds: n.certificate.Creds}).Run),
 		duty("mail limits", n.mailLoad.Run),
 		duty("traffic", func(ctx context.Context) error {

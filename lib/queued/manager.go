@@ -108,7 +108,6 @@ func (d *daemonBase) newRules(c *cli.Context) (*cluster.Manager, error) {
 			return host.Known(ctx, here, there, compareLimit)
 		}
 	}
-	rules.Features = func(ctx context.Context) ([]string, error) { return feature.Enabled(ctx, d.Store) }
 	rules.Uses = func(ctx context.Context) prereq.Usage { return feature.InUseBy(ctx, d.Store, d.LatestConfig()) }
 	return rules, nil
 }

@@ -22,7 +22,6 @@ import (
 	"iwx/lib/nodestatus"
 	"iwx/lib/nodestatus/logs"
 	"iwx/lib/ops/balancer"
-	"iwx/lib/ops/balancer/pathtest"
 	"iwx/lib/ops/mail/mailnode"
 	"iwx/lib/ops/node/maintenance"
 	"iwx/lib/ops/setup"
@@ -53,15 +52,12 @@ type nodeDaemon struct {
 	pulse     *pulse.Watcher
 	sites     *drift.Watcher
 	departure *setup.Departure
-	pathTests *pathtest.Responder // for a manager of version 0.1
-	logs      *logs.Responder     // likewise
 	jobs      *upkeep.CronJobs
 	link      *channel.Link
 	traffic   *logs.TrafficCounter
 	mailLoad  *mailnode.LoadWatcher
 	copier    *mirror.Copier
 	sentry    *sentry.Sentry
-	serving   bool // false with --once, which opens no channel
 }
 
 // asNode returns the daemon of a node. The caller closes its runner.
@@ -114,8 +110,6 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 		Manager: n.client, Replayer: n.replayer, Profile: d.keeper, Mounts: n.mounts, Facts: n.facts, Instance: instance, Log: d.log,
 	}
 	n.sites = (&drift.Watcher{Server: s, Log: log, Replayer: n.replayer, Mounts: n.mounts.Health}).Init()
-	n.pathTests = &pathtest.Responder{Participant: pathtest.Participant{Sandboxed: s.Sandboxed(), Log: log}, Changed: changed, Wake: wait.NewSignal()}
-	n.logs = &logs.Responder{Server: s, Log: log, Changed: changed, Wake: wait.NewSignal()}
 	n.traffic = &logs.TrafficCounter{Server: s, To: func() uint64 { return n.replayer.Status().Epoch }, Send: func(ctx context.Context, req *cluster.TrafficRequest) error {
 		req.Instance = instance
 		return n.client.Traffic(ctx, req)
@@ -130,24 +124,19 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 		return nil, err
 	}
 
-	// Follow the orders that an earlier daemon has saved, except path tests and requests for logs.
+	// Follow the orders that an earlier daemon has saved.
 	contact, err := d.Store.Contact(c)
 	if err != nil {
 		return nil, err
 	}
 	n.handle(contact.Orders)
-	n.fetcher.Handle = func(orders cluster.Orders) {
-		n.handle(orders)
-		n.pathTests.Handle(orders)
-		n.logs.Handle(orders)
-	}
+	n.fetcher.Handle = n.handle
 	return n, nil
 }
 
-// handle acts on the manager's orders to leave, to check the sites, and to replace the key.
+// handle acts on the manager's orders to leave and to replace the key.
 func (n *nodeDaemon) handle(orders cluster.Orders) {
 	n.departure.Handle(orders)
-	n.sites.Handle(orders)
 	n.certificate.Handle(orders)
 }
 
@@ -155,10 +144,7 @@ func (n *nodeDaemon) handle(orders cluster.Orders) {
 func (n *nodeDaemon) extend(s *cluster.Status) {
 	n.departure.Extend(s)
 	n.sites.Extend(s)
-	n.pathTests.Extend(s)
-	n.logs.Extend(s)
 	n.mailLoad.Extend(s)
-	s.Channel, s.Checks = n.serving, n.serving
 	s.Mirror, s.Full, s.Failover = n.copier.Status(), n.FullDisks(), n.sentry.Report()
 	s.Reboot, s.OpenProxy = maintenance.Report(n.Paths), mailserver.ProxyIsOpen(n.Root)
 	s.SilentWeb, s.BlockFaults = nodestatus.SilentWeb(n.Paths), nodestatus.BlockFaults(n.Paths)
@@ -180,7 +166,6 @@ func (n *nodeDaemon) serve() error {
 		"manager", n.Identity.Manager, "mode", n.runner.Mode())
 	daemon.Ready()
 	n.fetcher.Jobs = n.jobs // not with --once: a lease has to be renewed
-	n.serving = true
 	err := daemon.RunWithin(n.ctx, n.log, nodeGrace, n.duties()...)
 	if errors.Is(err, setup.ErrLeft) {
 		return n.departure.UndoSetup(n.ctx)

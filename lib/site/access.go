@@ -12,8 +12,8 @@ func (s *Site) UsesLocalhost() bool {
 	return s.Localhost && (s.PHP != "" || s.Crontab != "" || s.OwnCrontab != "")
 }
 
-// AccessDigest is like Digest, for the fields Localhost and Password. A node with version 0.1 drops those, so
-// they are missing after its upgrade.
+// AccessDigest is like Digest, for the fields Localhost and Password. Version 0.1 did not store those on a node, so
+// they can still be missing there.
 func AccessDigest(specs []Spec) string {
 	var lines []string
 	for i := range specs {

@@ -46,11 +46,6 @@ func (s *Site) MaxBody() string {
 // MaxBodyBytes is MaxBody in bytes.
 func (s *Site) MaxBodyBytes() int64 { return phpSize(s.MaxBody()) }
 
-// SizesPHP reports whether the site sets its number of workers or the size of its opcache, see FormatSizes.
-func (s *Site) SizesPHP() bool {
-	return slices.ContainsFunc(s.PHPSettings, func(v string) bool { return strings.HasPrefix(v, "pm.") || strings.HasPrefix(v, "opcache.") })
-}
-
 // MaxWait returns how many seconds the web server waits for an answer of the site's PHP: max_execution_time,
 // but 300 to 3600. PHP does not count the time in which it waits for I/O, hence the minimum. A hanging
 // program holds a connection, hence the maximum.
@@ -105,7 +100,7 @@ const phpSizes = `[1-9][0-9]{0,8}[KMG]?`
 
 const phpFlag = `(?i:on|off)`
 
-// basicPHP has the patterns of the settings that servers accept before FormatPrograms.
+// basicPHP has the patterns of the most common settings.
 func basicPHP() map[string]string {
 	const size, number, truth = phpSizes, `[0-9]{1,9}`, phpFlag
 	return map[string]string{
@@ -133,14 +128,6 @@ func PHPForm(name string) string {
 
 func hasForm(value, form string) bool {
 	return regexp.MustCompile(`^(?:` + form + `)$`).MatchString(value)
-}
-
-// ExtendsPHP reports whether one of the site's PHP settings needs FormatPrograms.
-func (s *Site) ExtendsPHP() bool {
-	return slices.ContainsFunc(s.PHPSettings, func(setting string) bool {
-		name, value, _ := strings.Cut(setting, "=")
-		return !hasForm(value, basicPHP()[name])
-	})
 }
 
 var (

@@ -71,13 +71,6 @@ func (s *Settings) WebApplication() *Program {
 	return nil
 }
 
-// NeedsFormatApplications reports whether a program has a setting that servers before FormatApplications do not know.
-func (s *Settings) NeedsFormatApplications() bool {
-	return slices.ContainsFunc(s.Programs, func(p Program) bool {
-		return p.EnvFile != "" || len(p.Static) > 0 || p.StopFirst || p.Web && p.Stopped
-	})
-}
-
 // ApplicationService is the name of the site's web application, see host.Paths.SiteSocket.
 func (s *Site) ApplicationService() string { return s.Key() + "-app" }
 

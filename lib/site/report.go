@@ -18,7 +18,7 @@ type Report struct {
 	Done   uint64  `json:"done,omitempty"`   // the node had settled every entry of the queue up to this one
 	Sites  int     `json:"sites,omitempty"`  // number of sites on the server
 	Digest string  `json:"digest,omitempty"` // Digest of their desired state
-	Access string  `json:"access,omitempty"` // their AccessDigest; "" from version 0.1
+	Access string  `json:"access,omitempty"` // their AccessDigest
 	Drifts []Drift `json:"faults,omitempty"` // first those of the whole server, then by domain; up to MaxDrifts
 	More   int     `json:"more,omitempty"`   // number of drifts beyond those
 	Error  string  `json:"error,omitempty"`  // why the server could not compare them
@@ -60,30 +60,6 @@ type Report struct {
 	// MissingPrerequisites lists what sites need and the server lacks, apart from the web server.
 	MissingPrerequisites []MissingPrerequisite `json:"lacking,omitempty"`
 }
-
-// Format is the number of what a Spec can have, which nodes report. Since 1, an alias can be a wildcard,
-// and nodes report the extensions of PHP. Since FormatNewerPHP, they run a site with a newer version of PHP
-// if they lack its own. Since FormatUnits, they know OwnHtaccess and Limits. Since FormatShared, sites can share a user.
-// Since FormatNames, they accept long database names and an OldHome in /chroot.
-// Since FormatSizes, a site can set its number of PHP workers and the size of its opcache.
-// Since FormatCache, it can have a page cache. Since FormatShield, it can have CacheRules, a LoginLimit and a Shield.
-// Since FormatPrograms, it can have its own crontab.
-// Since FormatApplications, its programs can have the settings that Settings.NeedsFormatApplications looks for.
-const Format = FormatApplications
-
-// The first Format with each of these abilities.
-const (
-	FormatNewerPHP = 2
-	FormatUnits    = 3
-	FormatShared   = 4
-	FormatNames    = 5
-	FormatSizes    = 6
-	FormatCache    = 7
-	FormatShield   = 8
-	FormatPrograms = 9
-
-	FormatApplications = 10
-)
 
 // MissingPrerequisite is something that sites need and a server lacks.
 type MissingPrerequisite struct {

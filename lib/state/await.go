@@ -66,7 +66,7 @@ func (t *tx) checkRecovered(action string) error {
 		"wait for the nodes, then run: iwx-queue recover\nor discard any entries on %[1]s: iwx-queue accept %[1]s\nor, if it is gone for good: iwx-node delete %[1]s", n.Name)
 }
 
-// SaveSyncState records how a node's position relates to this log, and what its version of iwx can do.
+// SaveSyncState records how a node's position relates to this log, and its protocol.
 // changed reports whether any of that is new. Repeating it is safe. It fails with cluster.ErrOutdatedView if the
 // position was compared with the log of another epoch.
 func (s *Store) SaveSyncState(ctx context.Context, id string, state cluster.SyncState) (changed bool, err error) {
@@ -111,26 +111,19 @@ func (s *Store) SaveSyncState(ctx context.Context, id string, state cluster.Sync
 			changed = changed || wentBack || max(n.Status.Head, n.Fetched) > state.Received
 			n.Status.Head, n.Fetched = min(n.Status.Head, state.Received), min(n.Fetched, state.Received)
 		}
-		// Save what the node's version can do. If it changes its kind of key for zone transfers, replace the
-		// keys.
-		rekeyed, err := t.changes(`UPDATE node SET shares_key = ?1 WHERE id = ?2 AND shares_key <> ?1`, state.SharesKey, id)
+		// In a state of the first release, all nodes still know the manager's key for zone transfers.
+		rekeyed, err := t.changes(`UPDATE node SET shares_key = 0 WHERE id = ? AND shares_key`, id)
 		if err == nil && rekeyed {
 			err = t.endTransferKeys(id)
 		}
 		if err != nil {
 			return err
 		}
-		provesChanged, err := t.changes(`UPDATE node SET proves = 1 WHERE id = ? AND proves = 0 AND ?`, id, state.Proves)
+		upgraded, err := t.saveProtocol(id, state.Protocol)
 		if err != nil {
 			return err
 		}
-		// Each of these abilities came with a later version than the one before it, so one column counts them.
-		mailChanged, err := t.changes(`UPDATE node SET serves_mail = ?1 + ?2 + ?3 + ?4 WHERE id = ?5 AND serves_mail <> ?1 + ?2 + ?3 + ?4`,
-			state.Mail, state.MailRelay, state.SelfTests, state.FetchesKey, id)
-		if err != nil {
-			return err
-		}
-		changed = changed || rekeyed || provesChanged || mailChanged
+		changed = changed || rekeyed || upgraded
 		if !changed {
 			return nil
 		}

@@ -36,7 +36,7 @@ func (s *Store) TransferKeys(ctx context.Context, nodes []string, fresh func() s
 }
 
 // endTransferKeys ends the keys that a node may know: its own, and the manager's, which nodes
-// of an earlier version have.
+// of the first release were given.
 func (t *tx) endTransferKeys(node string) error {
 	return t.exec(`DELETE FROM transfer_key WHERE node IN ('', ?)`, node)
 }

@@ -27,15 +27,6 @@ func TestTransferKeys(t *testing.T) {
 	use := func(c cluster.Certificate) func() error {
 		return func() error { return s.UseCertificate(t.Context(), "n1", c) }
 	}
-	shares := func(yes bool) func() error {
-		return func() error {
-			changed, err := s.SaveSyncState(t.Context(), "n1", cluster.SyncState{Seen: at(1), SharesKey: yes})
-			if err == nil && !changed {
-				t.Error("the manager does not read it")
-			}
-			return err
-		}
-	}
 	for _, step := range []struct {
 		name string
 		do   func() error
@@ -47,8 +38,6 @@ func TestTransferKeys(t *testing.T) {
 		{"another certificate for the old key", use(renewed), false},
 		{"the new key", use(rekeyed), true},
 		{"another certificate for it", use(cluster.Certificate{Serial: "02", Expires: at(9004), Key: "k2"}), false},
-		{"an earlier version", shares(true), true},
-		{"its upgrade", shares(false), true},
 		{"joining again", func() error {
 			return s.Admit(t.Context(), "kn1", func(*cluster.Token, []cluster.Node, uint64) (*cluster.Admitted, error) {
 				return &cluster.Admitted{Node: member("n1", "web1")}, nil
@@ -61,13 +50,6 @@ func TestTransferKeys(t *testing.T) {
 		after := keys()
 		if (before["n1"] != after["n1"]) != step.ends || (before[""] != after[""]) != step.ends || before["n2"] != after["n2"] {
 			t.Errorf("%s: from %v to %v", step.name, before, after)
-		}
-	}
-	list, err := s.Registrations(t.Context())
-	must(t, err)
-	for _, n := range list {
-		if n.SharesKey {
-			t.Errorf("%s shares the manager's key", n.Name)
 		}
 	}
 }

@@ -29,8 +29,8 @@ func (t *tx) identity() (*cluster.Identity, error) {
 	var id cluster.Identity
 	var others string
 	err := t.row(`SELECT role, cluster_id, cluster_name, coalesce(`+managerID+`, node_id), name, machine_id, manager, others, address,
-		log_key, signs, coalesce((SELECT start FROM backlog), start), recovery, setup_at FROM identity`, nil,
-		[]any{&id.Role, &id.ClusterID, &id.ClusterName, &id.NodeID, &id.Name, &id.MachineID, asAddr(&id.Manager), &others, asAddr(&id.Address), &id.LogKey, &id.Signs, &id.Start, &id.Recovery, asTime(&id.SetupAt)})
+		log_key, coalesce((SELECT start FROM backlog), start), recovery, setup_at FROM identity`, nil,
+		[]any{&id.Role, &id.ClusterID, &id.ClusterName, &id.NodeID, &id.Name, &id.MachineID, asAddr(&id.Manager), &others, asAddr(&id.Address), &id.LogKey, &id.Start, &id.Recovery, asTime(&id.SetupAt)})
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil, fault.Hint(fault.New(fault.Failed, "this server is not part of a cluster yet: %w", ErrNotSetUp),
 			"run the iwx-cluster-setup command again; it resumes where it stopped")
@@ -55,10 +55,10 @@ func (s *Store) SetIdentity(ctx context.Context, id *cluster.Identity) error {
 			nodeID, start = "", 0
 		}
 		err := t.exec(`INSERT OR REPLACE INTO identity
-			(id, role, cluster_id, cluster_name, node_id, name, machine_id, manager, others, address, log_key, signs, start, recovery, setup_at)
-			VALUES (1, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`,
+			(id, role, cluster_id, cluster_name, node_id, name, machine_id, manager, others, address, log_key, start, recovery, setup_at)
+			VALUES (1, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`,
 			string(id.Role), id.ClusterID, id.ClusterName, nodeID, id.Name, id.MachineID, id.Manager.String(), addressesText(id.Others), addr(id.Address),
-			append([]byte{}, id.LogKey...), id.Signs, start, id.Recovery, millis(id.SetupAt)) // not nil: that is NULL
+			append([]byte{}, id.LogKey...), start, id.Recovery, millis(id.SetupAt)) // not nil: that is NULL
 		if err != nil {
 			return err
 		}
@@ -70,11 +70,6 @@ func (s *Store) SetIdentity(ctx context.Context, id *cluster.Identity) error {
 		}
 		return t.execAll([]string{`INSERT OR IGNORE INTO journal (id) VALUES (1)`, `INSERT OR IGNORE INTO contact (id) VALUES (1)`})
 	})
-}
-
-// ManagerSigns records that the manager has signed an answer to this node.
-func (s *Store) ManagerSigns(ctx context.Context) error {
-	return s.set(ctx, `UPDATE identity SET signs = 1`)
 }
 
 // SetManager records where the API is: at the quorum IP and, while that moves,

@@ -40,6 +40,7 @@ func TestMigrateFirstRelease(t *testing.T) {
 		INSERT INTO node (id, name, membership, address, machine_id, facts, cert_serial, cert_expires, start, joined_at)
 			VALUES ('n1', 'web1', 'member', '', '', '{}', 'ab', 9000, 1, 1);
 		INSERT INTO token (id, name, hash, start_from, created_at, expires_at, used_at, key_hash, node) VALUES ('t1', 'web1', x'00', 'now', 1, 2, 1, x'ab01', 'n1');
+		INSERT INTO epoch VALUES (1, 1);
 		INSERT INTO transfer_key VALUES (1, 'old');
 		INSERT INTO site_uid VALUES (1, 20002);
 		INSERT INTO site VALUES ('a.org', 'a', 20001, '{}', 1, 0);
@@ -65,13 +66,21 @@ func TestMigrateFirstRelease(t *testing.T) {
 		t.Errorf("%v, %v", keys, err)
 	}
 
+	// The first poll replaces it.
+	if _, err := s.SaveSyncState(t.Context(), "n1", cluster.SyncState{Protocol: cluster.Protocol}); err != nil {
+		t.Fatal(err)
+	}
+	if keys, err := s.TransferKeys(t.Context(), nil, func() string { return "new" }); err != nil || keys[""] != "new" {
+		t.Errorf("%v, %v", keys, err)
+	}
+
 	// Which certificate a node uses is unknown, so the first one that it shows is valid, and then no
 	// other. Its key is that of its token.
 	check := func(serial, former string, expiry time.Time) {
 		t.Helper()
 		list, err := s.Registrations(t.Context())
 		if err != nil || len(list) != 1 || list[0].Certificate.Serial != serial || list[0].FormerSerial != former ||
-			!list[0].LastExpiry.Equal(expiry) || list[0].Certificate.Key != "ab01" || !list[0].SharesKey {
+			!list[0].LastExpiry.Equal(expiry) || list[0].Certificate.Key != "ab01" {
 			t.Errorf("%+v, %v", list, err)
 		}
 	}

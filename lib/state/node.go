@@ -10,14 +10,14 @@ import (
 )
 
 const nodeColumns = `id, name, membership, address, machine_id, facts, cert_serial, cert_expires, cert_key, rekey, start,
-	joined_at, ended_at, ended_by, last_seen, silent_since, refused, status, paused, retry, retry_seq, look,
+	joined_at, ended_at, ended_by, last_seen, silent_since, refused, status, paused, retry, retry_seq,
 	connects, former, heard_since, facts_at, fetched, rejoined`
 
 func (t *tx) nodes(where string, args ...any) ([]cluster.Node, error) {
 	return all(t, func(n *cluster.Node) []any {
 		return []any{
 			&n.ID, &n.Name, &n.Membership, asAddr(&n.Address), &n.MachineID, asJSON(&n.Facts), &n.Certificate.Serial, asTime(&n.Certificate.Expires), &n.Certificate.Key, &n.Rekey, &n.Start,
-			asTime(&n.JoinedAt), asTime(&n.EndedAt), &n.EndedBy, asTime(&n.LastSeen), asTime(&n.SilentSince), &n.Refused, asJSON(&n.Status), &n.Paused, &n.Retry, &n.RetrySeq, &n.SiteCheck,
+			asTime(&n.JoinedAt), asTime(&n.EndedAt), &n.EndedBy, asTime(&n.LastSeen), asTime(&n.SilentSince), &n.Refused, asJSON(&n.Status), &n.Paused, &n.Retry, &n.RetrySeq,
 			asAddr(&n.SourceAddr), asAddr(&n.FormerAddr), asTime(&n.ReachableSince), asTime(&n.FactsAt), &n.Fetched, &n.Rejoined,
 		}
 	}, `SELECT `+nodeColumns+` FROM node `+where, args...)
@@ -56,12 +56,18 @@ func (s *Store) Registrations(ctx context.Context) ([]cluster.Registration, erro
 	return getAll(ctx, s, func(n *cluster.Registration) []any {
 		return []any{
 			&n.ID, &n.Name, &n.Membership, asAddr(&n.Address), &n.Start, &n.Rejoined, asTime(&n.EndedAt), &n.EndedBy, asTime(&n.LastSeen),
-			&n.Orders.Paused, &n.Orders.Retry, &n.Orders.RetrySeq, &n.Orders.StopSeq, &n.Orders.StopBy, &n.Orders.SiteCheck, &n.Orders.PathTest, &n.Orders.Logs,
+			&n.Orders.Paused, &n.Orders.Retry, &n.Orders.RetrySeq, &n.Orders.StopSeq, &n.Orders.StopBy,
 			asJSON(&n.Tail), asAddr(&n.SourceAddr), asAddr(&n.FormerAddr), &n.MaybeLostFrom, asJSON(&n.WentBack),
-			&n.Certificate.Serial, asTime(&n.Certificate.Expires), &n.Certificate.Key, &n.FormerSerial, asTime(&n.LastExpiry), &n.Orders.Rekey, &n.SharesKey, &n.Proves, &n.Mail, &n.MailRelay, &n.SelfTests, &n.FetchesKey, asJSON(&n.Network),
+			&n.Certificate.Serial, asTime(&n.Certificate.Expires), &n.Certificate.Key, &n.FormerSerial, asTime(&n.LastExpiry), &n.Orders.Rekey, &n.Protocol, asJSON(&n.Network),
 		}
-	}, `SELECT id, name, membership, address, start, rejoined, ended_at, ended_by, last_seen, paused, retry, retry_seq, stop_seq, stop_by, look, trial, logs, tail, connects, former, awaited, went_back, cert_serial, cert_expires, cert_key, former_serial, last_expiry, rekey, shares_key, proves, serves_mail > 0, serves_mail > 1, serves_mail > 2, serves_mail > 3,
+	}, `SELECT id, name, membership, address, start, rejoined, ended_at, ended_by, last_seen, paused, retry, retry_seq, stop_seq, stop_by, tail, connects, former, awaited, went_back, cert_serial, cert_expires, cert_key, former_serial, last_expiry, rekey, serves_mail,
 		CASE WHEN json_valid(facts) THEN coalesce(facts ->> 'network', '') ELSE '' END FROM node WHERE `+notActing)
+}
+
+// saveProtocol records a node's protocol, and reports whether that has changed. The number continues the count of abilities
+// in the column serves_mail, so a standby of 0.2.3387 can still read the state. That version also goes by the column proves.
+func (t *tx) saveProtocol(id string, protocol int) (changed bool, err error) {
+	return t.changes(`UPDATE node SET serves_mail = ?1, proves = 1 WHERE id = ?2 AND serves_mail <> ?1`, protocol, id)
 }
 
 // recordContact is SQL that records a contact with a node at ?1. Columns on the right

@@ -131,8 +131,8 @@ func (t *tx) statuses(where string, args ...any) ([]cluster.Node, error) {
 	return all(t, func(n *cluster.Node) []any {
 		return []any{
 			&n.ID, &n.Name, &n.Membership, &n.Start, asTime(&n.JoinedAt), asTime(&n.EndedAt), &n.EndedBy, asTime(&n.LastSeen), asTime(&n.SilentSince), &n.Refused, asJSON(&n.Status),
-			&n.Paused, &n.Retry, &n.RetrySeq, &n.StopSeq, &n.StopBy, &n.SiteCheck, asJSON(&n.Tail), asAddr(&n.Address), asAddr(&n.SourceAddr), asAddr(&n.FormerAddr), asTime(&n.ReachableSince), &n.Fetched, &n.MaybeLostFrom, asJSON(&n.WentBack),
+			&n.Paused, &n.Retry, &n.RetrySeq, &n.StopSeq, &n.StopBy, asJSON(&n.Tail), asAddr(&n.Address), asAddr(&n.SourceAddr), asAddr(&n.FormerAddr), asTime(&n.ReachableSince), &n.Fetched, &n.MaybeLostFrom, asJSON(&n.WentBack),
 		}
-	}, `SELECT id, name, membership, start, joined_at, ended_at, ended_by, last_seen, silent_since, refused, status, paused, retry, retry_seq, stop_seq, stop_by, look, tail, address, connects, former, heard_since, fetched, awaited, went_back
+	}, `SELECT id, name, membership, start, joined_at, ended_at, ended_by, last_seen, silent_since, refused, status, paused, retry, retry_seq, stop_seq, stop_by, tail, address, connects, former, heard_since, fetched, awaited, went_back
 		FROM node WHERE `+where+` ORDER BY name`, args...)
 }

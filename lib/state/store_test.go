@@ -244,12 +244,6 @@ func TestNodes(t *testing.T) {
 	must(t, s.Pause(t.Context(), []string{"n1"}, true))
 	must(t, s.Retry(t.Context(), map[string]uint64{"n1": 5}, at(100)))
 	must(t, s.Retry(t.Context(), map[string]uint64{"n1": 6}, at(99)))
-	for i, now := range []int64{200, 150} {
-		number, err := s.AskSiteCheck(t.Context(), []string{"n1", "n2"}[:2-i], at(now))
-		if must(t, err); number != 200+uint64(i) {
-			t.Errorf("request %d to look has number %d", i, number)
-		}
-	}
 	must(t, s.SaveRefused(t.Context(), "n2", "a clone"))
 	for former, want := range map[string]bool{"ab": true, "ef": false} {
 		saved, err := s.SaveCertificate(t.Context(), "n2", cluster.Certificate{Serial: "cd", Expires: at(80), Key: "k2"}, former)
@@ -261,7 +255,6 @@ func TestNodes(t *testing.T) {
 	must(t, err)
 	one, two := member("n1", "web1"), member("n2", "web2")
 	one.LastSeen, one.Status, one.Paused, one.Retry, one.RetrySeq = at(50), cluster.Status{State: "current", Done: 4}, true, 101, 6
-	one.SiteCheck, two.SiteCheck = 201, 200
 	one.ReachableSince, one.SourceAddr = at(40), from
 	two.SilentSince, two.Refused, two.Certificate = at(60), "a clone", cluster.Certificate{Serial: "cd", Expires: at(80), Key: "k2"}
 	equal(t, "members", list, []cluster.Node{one, two})
@@ -281,7 +274,7 @@ func TestNodes(t *testing.T) {
 	}
 	registrations, err := s.Registrations(t.Context())
 	must(t, err)
-	equal(t, "orders", registrations[0].Orders, cluster.Orders{Paused: true, Retry: 101, RetrySeq: 6, SiteCheck: 201})
+	equal(t, "orders", registrations[0].Orders, cluster.Orders{Paused: true, Retry: 101, RetrySeq: 6})
 	admit(t, s, member("n3", "web2")) // the name is free again
 }
 
@@ -490,17 +483,5 @@ func TestSnapshot(t *testing.T) {
 	w.kill()
 	if len(w.acks) < 60 {
 		t.Errorf("the writer ended early: %s", w.failure)
-	}
-}
-
-// TestManagerSigns: a node that has had a signed answer remembers it.
-func TestManagerSigns(t *testing.T) {
-	t.Parallel()
-	s, _ := newNode(t)
-	for _, want := range []bool{false, true} {
-		id, err := s.Identity(t.Context())
-		must(t, err)
-		equal(t, "signs", id.Signs, want)
-		must(t, s.ManagerSigns(t.Context()))
 	}
 }

@@ -98,9 +98,12 @@ func (t *tx) admit(admitted *cluster.Admitted, token *cluster.Token) error {
 		return err
 	}
 	// Only the certificate that was signed now is valid.
-	err := t.exec(`UPDATE node SET former_serial = '', last_expiry = max(last_expiry, cert_expires), proves = ?, resume = ? WHERE id = ?`,
-		token.Proves, jsonText{admitted.Resume}, id)
+	err := t.exec(`UPDATE node SET former_serial = '', last_expiry = max(last_expiry, cert_expires), resume = ? WHERE id = ?`,
+		jsonText{admitted.Resume}, id)
 	if err != nil {
+		return err
+	}
+	if _, err := t.saveProtocol(id, admitted.Protocol); err != nil {
 		return err
 	}
 	if token.Standby {
@@ -122,7 +125,7 @@ func (t *tx) admit(admitted *cluster.Admitted, token *cluster.Token) error {
 // chosen for the server, such as weights and drains.
 func (t *tx) forgetProgress(id string) error {
 	return t.execAll([]string{
-		`UPDATE node SET stop_seq = 0, stop_by = '', awaited = 0, tail = '{}', went_back = '', trial = '', logs = '' WHERE id = ?`,
+		`UPDATE node SET stop_seq = 0, stop_by = '', awaited = 0, tail = '{}', went_back = '' WHERE id = ?`,
 		`UPDATE standby SET recipient = '' WHERE node = ?`,
 		`DELETE FROM tail WHERE node = ?`,
 		`DELETE FROM turn WHERE node = ?`,
@@ -142,6 +145,6 @@ func (t *tx) saveNode(n *cluster.Node) error {
 		ON CONFLICT (id) DO UPDATE SET `+strings.Join(set, `, `),
 		n.ID, n.Name, string(n.Membership), addr(n.Address), n.MachineID, jsonText{n.Facts}, n.Certificate.Serial, millis(n.Certificate.Expires), n.Certificate.Key, n.Rekey, n.Start,
 		millis(n.JoinedAt), millis(n.EndedAt), n.EndedBy, millis(n.LastSeen), millis(n.SilentSince), n.Refused, jsonText{n.Status},
-		n.Paused, n.Retry, n.RetrySeq, n.SiteCheck,
+		n.Paused, n.Retry, n.RetrySeq,
 		addr(n.SourceAddr), addr(n.FormerAddr), millis(n.ReachableSince), millis(n.FactsAt), n.Fetched, n.Rejoined)
 }

@@ -28,7 +28,6 @@ func withTail(t *testing.T) *state.Store {
 	_, err := s.SaveSyncState(t.Context(), "a", cluster.SyncState{Seen: at(12), Received: 2})
 	must(t, err)
 	must(t, s.SaveFetched(t.Context(), map[string]uint64{"a": 3}))
-	must(t, s.AskPathTest(t.Context(), map[string]string{"a": "a trial"}))
 	head, err := s.Head(t.Context())
 	must(t, err)
 	_, err = s.RaiseEpoch(t.Context(), 0, "restored", 15)

@@ -78,8 +78,8 @@ func numberEntries(ts *testscript.TestScript, root string) {
 		ts.Check(err)
 		recorded, err := store.RecordsChanges(ctx)
 		ts.Check(err)
-		// The first poll sets Mail, which changes the state.
-		return recorded && !slices.ContainsFunc(nodes, func(n cluster.Registration) bool { return !n.Mail }) &&
+		// Under 0.2.3387, only the first poll sets the protocol, which changes the state.
+		return recorded && !slices.ContainsFunc(nodes, func(n cluster.Registration) bool { return n.Protocol == 0 }) &&
 			!slices.ContainsFunc(members, func(n cluster.Node) bool { return n.FactsAt.IsZero() })
 	})
 	awaitNodes(ts, root, nil, func(profile string) bool { return profile != "pending" })

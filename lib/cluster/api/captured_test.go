@@ -96,8 +96,6 @@ func TestCapturedAPI(t *testing.T) {
 		"leave":             func(a *cluster.PollAnswer) { a.Orders.Trouble = cluster.TroubleLeaving },
 		"cut":               func(a *cluster.PollAnswer) { a.Orders.Drop = 1 },
 		"retry":             func(a *cluster.PollAnswer) { a.Orders.Retry, a.Orders.RetrySeq = 7, 1 },
-		"look":              func(a *cluster.PollAnswer) { a.Orders.SiteCheck = 7 },
-		"read logs":         func(a *cluster.PollAnswer) { a.Orders.Logs = `[{"id":"1"}]` },
 		"replace the key":   func(a *cluster.PollAnswer) { a.Orders.Rekey = strings.Repeat("0", 64) },
 		"skip, as erased":   func(a *cluster.PollAnswer) { a.Page[0].Erased, a.Page[0].Body = true, nil },
 		"skip, as not for":  func(a *cluster.PollAnswer) { a.Page[0].Body = nil },
@@ -264,14 +262,14 @@ func TestCapturedAPIJoins(t *testing.T) {
 	}
 	ask := func() (*cluster.JoinAnswer, error) {
 		return l.client(addr(9), &pki.Credentials{}).Join(t.Context(), &cluster.JoinRequest{
-			TokenID: token.ID.String(), Secret: token.Secret[:], Facts: facts(9), Version: "0.1.0", Time: time.Now().UnixMilli(), CSR: csr(),
+			TokenID: token.ID.String(), Secret: token.Secret[:], Facts: facts(9), Version: "0.2.3387", Time: time.Now().UnixMilli(), CSR: csr(),
 		})
 	}
 	l.rules.join = func(remote netip.Addr, req *cluster.JoinRequest) (*cluster.JoinAnswer, error) {
 		if req.Secret != nil || strings.Contains(req.Text, `"secret":"`) {
 			t.Error("the secret is sent")
 		}
-		own := cluster.JoinRequest{TokenID: req.TokenID, Facts: facts(8), Version: "0.1.0", Time: time.Now().UnixMilli(), CSR: csr()}
+		own := cluster.JoinRequest{TokenID: req.TokenID, Facts: facts(8), Version: "0.2.3387", Time: time.Now().UnixMilli(), CSR: csr()}
 		for _, secret := range [][]byte{nil, req.Signature, join.Hash(token.Secret.Hash()).Sign("invitation")} {
 			own.Secret = secret
 			_, err := l.Join(t.Context(), remote, &own)
@@ -285,7 +283,7 @@ func TestCapturedAPIJoins(t *testing.T) {
 		refused(t, err, cluster.RefusedChecks, "the server is connecting from 127.0.0.8, which is not one of its own addresses")
 		return l.Join(t.Context(), remote, req)
 	}
-	if a, err := ask(); err != nil || a.Signature == nil || string(a.LogKey) != string(l.Identity.LogKey) {
+	if a, err := ask(); err != nil || string(a.LogKey) != string(l.Identity.LogKey) {
 		t.Errorf("an honest answer: %+v, %v", a, err)
 	}
 
@@ -311,60 +309,17 @@ func TestCapturedAPIJoins(t *testing.T) {
 	}
 }
 
-// TestEarlierVersions: a node and a manager of the previous version do not sign, and still work.
-// A node that has seen a signed answer accepts no unsigned ones.
-func TestEarlierVersions(t *testing.T) {
+// TestUnsignedAnswer: a node refuses an unsigned answer, even its first.
+func TestUnsignedAnswer(t *testing.T) {
 	t.Parallel()
 	l := serve(t)
 	web1 := l.join("web1")
-	unsigned := func(rules api.Rules, id string, remote netip.Addr, req *cluster.PollRequest) (*cluster.PollAnswer, error) {
-		old := *req
-		old.Nonce = "" // as if the manager did not know it
-		return rules.Poll(t.Context(), id, remote, &old)
-	}
 	l.queue(queue.Members(), false)
-	poll := func() (*cluster.PollAnswer, error) { return web1.poll(t.Context(), cluster.Position{}, 0) }
-
-	saved := 0
-	id := &cluster.Identity{ClusterID: web1.answer.ClusterID, NodeID: web1.answer.NodeID, LogKey: web1.answer.LogKey}
-	restart := func() {
-		web1.Verifier = cluster.NewVerifier(id, func(context.Context) error { saved++; id.Signs = true; return nil })
-	}
-	restart()
-	l.rules.pollWith(unsigned)
-	if a, err := poll(); err != nil || len(a.Page) != 1 || saved != 0 {
-		t.Errorf("from an earlier manager: %+v, %v", a, err)
-	}
-	l.rules.pollWith(nil)
-	for range 2 {
-		if a, err := poll(); err != nil || len(a.Page) != 1 || saved != 1 {
-			t.Errorf("from this manager: %+v, %v; recorded %d times", a, err, saved)
-		}
-	}
-	restart()
-	l.rules.pollWith(unsigned)
-	a, err := poll()
-	distrusted(t, "after a signed answer", a, err)
-
-	token := l.invite("web2") // the answers of an earlier manager, whose ids have no mark
-	hash := token.Secret.Hash()
-	token.ID[0]++
-	must(t, l.store.AddToken(t.Context(), &cluster.Token{
-		ID: token.ID.String(), Name: "web2", Hash: hash[:], From: cluster.FromNow, CreatedAt: time.Now(), ExpiresAt: time.Now().Add(time.Hour),
-	}))
-	csr, err := pki.NewCSR(newKey(t))
-	must(t, err)
-	joined, err := l.client(addr(9), &pki.Credentials{}).Join(t.Context(), &cluster.JoinRequest{
-		TokenID: token.ID.String(), Secret: token.Secret[:], Facts: facts(9), Version: "0.1.0", Time: time.Now().UnixMilli(),
-		CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
+	l.rules.pollWith(func(rules api.Rules, id string, remote netip.Addr, req *cluster.PollRequest) (*cluster.PollAnswer, error) {
+		plain := *req
+		plain.Nonce = ""
+		return rules.Poll(t.Context(), id, remote, &plain)
 	})
-	if err != nil || joined.Signature != nil || joined.LogKey == nil {
-		t.Errorf("with an earlier token: %+v, %v", joined, err)
-	}
-
-	web1.Verifier = nil // an earlier node
-	l.rules.pollWith(nil)
-	if a, err := poll(); err != nil || len(a.Page) != 1 || a.Signature != nil {
-		t.Errorf("an earlier node gets %+v, %v", a, err)
-	}
+	answer, err := web1.poll(t.Context(), cluster.Position{}, 0)
+	distrusted(t, "without a signature", answer, err)
 }

@@ -137,7 +137,7 @@ func (c *Client) Poll(ctx context.Context, req *cluster.PollRequest) (*cluster.P
 	if err := c.call(ctx, wait, http.MethodPost, cluster.PathPoll, &asked, answer); err != nil {
 		return nil, err
 	}
-	return cluster.Verified(ctx, c.Verifier, &asked, answer)
+	return cluster.Verified(c.Verifier, &asked, answer)
 }
 
 // Report sends the node's status and the results of attempts.
@@ -163,7 +163,7 @@ func (c *Client) Reload(ctx context.Context, req *cluster.ReloadRequest) (*clust
 	if err := c.brief(ctx, http.MethodPost, cluster.PathReload, &asked, answer); err != nil {
 		return nil, err
 	}
-	return cluster.Verified(ctx, c.Verifier, &asked, answer)
+	return cluster.Verified(c.Verifier, &asked, answer)
 }
 
 // Tail sends the manager a page of this node's log.
@@ -226,10 +226,10 @@ func (c *Client) Leave(ctx context.Context) error {
 }
 
 // signRequest fetches a challenge from the manager, and signs it with path and text, by the key of this
-// node's certificate. The proof is nil if the manager has an earlier version, which needs none.
+// node's certificate.
 func (c *Client) signRequest(ctx context.Context, path, text string) ([]byte, error) {
 	hello, err := c.Hello(ctx)
-	if err != nil || hello.Challenge == "" {
+	if err != nil {
 		return nil, err
 	}
 	certificate, err := c.shown(nil)
@@ -250,7 +250,7 @@ func (c *Client) Renew(ctx context.Context, csr []byte) (*x509.Certificate, erro
 	if err := c.brief(ctx, http.MethodPost, cluster.PathRenew, req, answer); err != nil {
 		return nil, err
 	}
-	if answer, err = cluster.Verified(ctx, c.Verifier, req, answer); err != nil {
+	if answer, err = cluster.Verified(c.Verifier, req, answer); err != nil {
 		return nil, err
 	}
 	return ParseCertificate(answer.Certificate)
@@ -287,7 +287,7 @@ func FetchCA(ctx context.Context, manager netip.AddrPort, local netip.Addr, now 
 	return ca, ahead, err
 }
 
-// FetchClaim returns the unverified claim of a manager, nil if its version makes none. It fails unless the server has a
+// FetchClaim returns the unverified claim of a manager, nil if it makes none. It fails unless the server has a
 // manager's certificate from ca.
 func FetchClaim(ctx context.Context, manager netip.AddrPort, local netip.Addr, ca *x509.Certificate, now func() time.Time) (*cluster.Claim, error) {
 	config, err := pki.ClientConfig(ca, &pki.Credentials{}, now)

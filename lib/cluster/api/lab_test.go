@@ -108,7 +108,7 @@ func (l *lab) openState() {
 	l.Manager = &cluster.Manager{
 		Store:    l.store,
 		Signer:   &cluster.Keys{CA: l.ca, Log: logKey, Cluster: l.ca.ClusterID(), Now: time.Now},
-		Identity: identity, Facts: func() (host.Facts, error) { return facts(1), nil }, Version: "0.1.0", Now: time.Now, Log: slog.New(slog.DiscardHandler),
+		Identity: identity, Facts: func() (host.Facts, error) { return facts(1), nil }, Version: "0.2.3387", Now: time.Now, Log: slog.New(slog.DiscardHandler),
 	}
 }
 
@@ -201,7 +201,7 @@ func (l *lab) join(name string) *member {
 	must(l.t, err)
 	stranger := l.client(m.local, &pki.Credentials{})
 	m.answer, err = stranger.Join(l.t.Context(), &cluster.JoinRequest{
-		TokenID: token.ID.String(), Secret: token.Secret[:], Facts: facts(l.hosts + 10), Version: "0.1.0", Time: time.Now().UnixMilli(),
+		TokenID: token.ID.String(), Secret: token.Secret[:], Facts: facts(l.hosts + 10), Version: "0.2.3387", Time: time.Now().UnixMilli(),
 		CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
 	})
 	must(l.t, err)
@@ -216,7 +216,7 @@ func (l *lab) join(name string) *member {
 // verifier returns the node's verifier of the manager's answers.
 func (m *member) verifier() *cluster.Verifier {
 	id := &cluster.Identity{ClusterID: m.answer.ClusterID, NodeID: m.answer.NodeID, LogKey: m.answer.LogKey}
-	return cluster.NewVerifier(id, func(context.Context) error { return nil })
+	return cluster.NewVerifier(id)
 }
 
 // client returns a client of the manager with the credentials.

@@ -210,7 +210,6 @@ func TestUnreadable(t *testing.T) {
 		{"too much after it", "POST", cluster.PathJoin, `{}` + strings.Repeat(" ", 64<<10), stranger, 400, "cannot read the request: http: request body too large"},
 		{"many orders", "POST", cluster.PathPoll, `{"orders":[` + strings.Repeat("{},", 20000) + `{}]}`, member, 400,
 			"cannot read the request: it contains a list with more than 8192 elements"},
-		{"a long token", "POST", cluster.PathJoin, `{"token_id":"` + strings.Repeat("x", 60<<10) + `"}`, stranger, 400, "the certificate request is not in PEM format"},
 		{"no such path", "GET", "/v2/ca", "", stranger, 404, `not found: "/v2/ca"`},
 		{"the root", "GET", "/", "", member, 404, `not found: "/"`},
 		{"a long path", "GET", "/" + strings.Repeat("x", 8000), "", stranger, 404, `not found: "/xxx`},
@@ -221,6 +220,11 @@ func TestUnreadable(t *testing.T) {
 		if status != tt.status || r.Reason != cluster.RefusedMalformed || !strings.HasPrefix(r.Message, tt.message) {
 			t.Errorf("%s: %d, %+v", tt.name, status, r)
 		}
+	}
+	longToken := `{"token_id":"` + strings.Repeat("x", 60<<10) + `"}`
+	status, r := send(t, stranger, "POST", l.url(cluster.PathJoin), strings.NewReader(longToken))
+	if status != 403 || r.Message != `the manager does not know token "xxxxxxxxxxxxxxxx"` {
+		t.Errorf("a long token: %d, %+v", status, r)
 	}
 	_, err := m.poll(t.Context(), cluster.Position{}, 0)
 	must(t, err)
@@ -378,7 +382,7 @@ func TestManyAccounts(t *testing.T) {
 	for i := range 8000 {
 		ours.Users = append(ours.Users, host.User{Name: fmt.Sprintf("u%d", i), UID: uint32(2000 + i), GID: uint32(2000 + i)})
 	}
-	req := &cluster.JoinRequest{TokenID: token.ID.String(), Secret: token.Secret[:], Facts: ours, Version: "0.1.0",
+	req := &cluster.JoinRequest{TokenID: token.ID.String(), Secret: token.Secret[:], Facts: ours, Version: "0.2.3387",
 		Time: time.Now().UnixMilli(), CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}
 	_, err = l.client(addr(9), &pki.Credentials{}).Join(t.Context(), req)
 	must(t, err)
@@ -479,7 +483,7 @@ func TestJoinRefused(t *testing.T) {
 	stranger := l.client(addr(9), &pki.Credentials{})
 	ours := facts(9)
 	ours.Arch = "arm64"
-	req := &cluster.JoinRequest{TokenID: token.ID.String(), Secret: token.Secret[:], Facts: ours, Version: "0.1.0",
+	req := &cluster.JoinRequest{TokenID: token.ID.String(), Secret: token.Secret[:], Facts: ours, Version: "0.2.3387",
 		Time: time.Now().UnixMilli(), CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}
 	_, err = stranger.Join(t.Context(), req)
 	r := refused(t, err, cluster.RefusedChecks, "the manager refused to admit this server as web1")

@@ -121,7 +121,7 @@ func (f *fixture) connect(n *Node) (*tap, <-chan error) {
 
 // member returns the node n1. Only if it is expected does a call wait for its channel.
 func member(expected bool) *cluster.Node {
-	return &cluster.Node{ID: "n1", Membership: cluster.Member, LastSeen: time.Now(), Status: cluster.Status{State: cluster.StateCurrent, Channel: expected}}
+	return &cluster.Node{ID: "n1", Membership: cluster.Member, LastSeen: time.Now(), Status: cluster.Status{State: cluster.StateCurrent, Once: !expected}}
 }
 
 func (f *fixture) echo(expected bool) error {

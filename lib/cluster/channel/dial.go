@@ -32,7 +32,7 @@ func Dial(ctx context.Context, dir string, n *cluster.Node, service string) (*ne
 	call, reachable := Call{Service: service}, false
 	if n != nil {
 		reachable = n.QueueState() != cluster.StateUnreachable
-		call.Node, call.Expected = n.ID, reachable && n.Status.Channel
+		call.Node, call.Expected = n.ID, reachable && !n.Status.Once
 	}
 	ctx, cancel := context.WithTimeout(ctx, reconnectWait+AnswerWait+5*time.Second)
 	defer cancel()
@@ -51,7 +51,7 @@ func Dial(ctx context.Context, dir string, n *cluster.Node, service string) (*ne
 	case refusal == "":
 		return conn, nil
 	case reachable && !call.Expected:
-		refusal = "it has an older version of iwx, or only runs iwx-queued --once"
+		refusal = "it only runs iwx-queued --once"
 	}
 	conn.Close()
 	return nil, errors.New(refusal)

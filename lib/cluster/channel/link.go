@@ -54,7 +54,7 @@ func (l *Link) Heard(epoch uint64) {
 // Pauses before a node tries again to open its channel.
 const (
 	channelPause        = 100 * time.Millisecond
-	channelRefusedPause = 3 * time.Second  // A manager of an earlier version refuses every time.
+	channelRefusedPause = 3 * time.Second
 	channelLongestPause = 30 * time.Second // if the manager answers no poll meanwhile
 )
 

@@ -4,14 +4,13 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/sys/host"
-	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
+	"iwx/lib/sys/suite"
 )
 
 // MaxSkew limits the difference between the clocks of manager and node, so that times in
@@ -22,19 +21,18 @@ const MaxSkew = 5 * time.Second
 type ManagerInfo struct {
 	Facts    host.Facts
 	QuorumIP netip.Addr
-	Version  string   // of iwx, "0.1.0"
-	Features []string // enabled by iwx-cluster-setup enable
+	Version  string // of iwx, "0.2.3387"
+	Protocol int
 }
 
 // Candidate is a server that wants to become a node.
 type Candidate struct {
-	Name    string // as in iwx-node add NAME
-	Facts   host.Facts
-	Version string
-	Source  netip.Addr    // where its request came from
-	Skew    time.Duration // node's clock minus the manager's
-
-	Installs bool // its version can replay the baseline entries of ManagerInfo.Features
+	Name     string // as in iwx-node add NAME
+	Facts    host.Facts
+	Version  string
+	Protocol int
+	Source   netip.Addr    // where its request came from
+	Skew     time.Duration // node's clock minus the manager's
 }
 
 // Member is a node, or the manager itself, that is already in the cluster.
@@ -216,40 +214,12 @@ func sameNames(manager, node []host.User, idName string, id func(host.User) uint
 	return conflicts
 }
 
-// release matches "0.1.0" and what may follow a release's number, semver.org.
-var release = input.Pattern(`^v?([0-9]{1,6})\.([0-9]{1,6})(\.[0-9]+)?([-+].*)?$`)
-
-// compareVersion accepts the same minor version and its neighbours, so that servers can be upgraded one by
-// one. Versions that are not numbers have to be equal.
+// compareVersion accepts the same protocol and its neighbours, so that servers can be upgraded one by one.
 func compareVersion(m ManagerInfo, c Candidate) prereq.Check {
 	const name = prereq.NameVersion
-	manager, node := m.Version, c.Version
-	if len(m.Features) > 0 && !c.Installs { // it would halt at the first entry, before any upgrade through the queue
-		return fail(name, "install iwx "+manager+" on the node, or have the manager do it: iwx-node add "+c.Name+" --ssh root@HOST",
-			"iwx %s on the node cannot set up the cluster's features (%s)", node, strings.Join(m.Features, ", "))
+	distance := max(m.Protocol-c.Protocol, c.Protocol-m.Protocol)
+	if distance > 1 || suite.IsTooOld(c.Version) {
+		return fail(name, "install iwx "+m.Version+" on the node", "the manager runs iwx %s, but the node runs %s", m.Version, c.Version)
 	}
-	if manager == node || Compatible(manager, node) {
-		return ok(name, "iwx %s on the manager, %s on the node", manager, node)
-	}
-	return fail(name, "install iwx "+manager+" on the node", "the manager runs iwx %s, but the node runs %s", manager, node)
-}
-
-// Compatible reports whether two versions of iwx talk to each other: the same
-// major version, and minor ones that are equal or neighbours.
-func Compatible(a, b string) bool {
-	majorA, minorA, okA := numbers(a)
-	majorB, minorB, okB := numbers(b)
-	distance := max(minorA-minorB, minorB-minorA)
-	return okA && okB && majorA == majorB && distance <= 1
-}
-
-// numbers returns the first two numbers of a version; ok is false if it does not have the form of a release.
-func numbers(version string) (major, minor int, ok bool) {
-	m := release().FindStringSubmatch(version)
-	if m == nil {
-		return 0, 0, false
-	}
-	major, err1 := strconv.Atoi(m[1])
-	minor, err2 := strconv.Atoi(m[2])
-	return major, minor, err1 == nil && err2 == nil
+	return ok(name, "iwx %s on the manager, %s on the node", m.Version, c.Version)
 }

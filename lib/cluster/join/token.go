@@ -15,7 +15,6 @@ import (
 	"encoding/hex"
 	"log/slog"
 	"net/netip"
-	"strings"
 
 	"iwx/lib/cluster/pki"
 )
@@ -93,16 +92,8 @@ func RejoinToken(manager netip.AddrPort, pin pki.Pin, logKey []byte, name string
 	return t
 }
 
-// signedMark is the prefix of token ids whose manager can verify a signature, so that the secret
-// need not be sent. One in 65536 ids of an earlier version has it by chance: that token does not
-// work, and the next one does.
+// signedMark begins every token id. Without it, a node of 0.2.3387 would send the secret instead of a signature.
 const signedMark = "\x51\x9d"
-
-// TakesSignature reports whether the manager that made the token with this id can verify
-// signatures, see Hash.Sign.
-func TakesSignature(id string) bool {
-	return strings.HasPrefix(id, hex.EncodeToString([]byte(signedMark)))
-}
 
 // String hides the secret. Text returns the whole token.
 func (t Token) String() string { return "token " + t.ID.String() }

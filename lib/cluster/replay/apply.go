@@ -155,11 +155,10 @@ func (r *Replayer) publishStatus() (changed bool) {
 		Version: r.Version,
 		Mode:    r.Runner.Mode(),
 
-		Stops:     true,
-		Undoes:    true,
-		WaitsAt:   r.state.WaitsAt(),
-		RetrySeen: r.state.RetrySeen,
-		CaughtUp:  r.caughtUp,
+		StatusFlags: cluster.OwnStatusFlags(),
+		WaitsAt:     r.state.WaitsAt(),
+		RetrySeen:   r.state.RetrySeen,
+		CaughtUp:    r.caughtUp,
 	}
 	if r.open != nil {
 		s.Running, s.RunningSince = r.open.Seq, r.open.Started

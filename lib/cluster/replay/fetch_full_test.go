@@ -45,11 +45,11 @@ func TestUnsavedAnswerIsNoRecovery(t *testing.T) {
 	})
 }
 
-// checksSites is a manager that orders one check of the sites.
-type checksSites struct{ replay.ManagerClient }
+// retries is a manager that orders one retry.
+type retries struct{ replay.ManagerClient }
 
-func (checksSites) Poll(ctx context.Context, req *cluster.PollRequest) (*cluster.PollAnswer, error) {
-	answer := &cluster.PollAnswer{Epoch: 1, Orders: cluster.Orders{SiteCheck: 7}}
+func (retries) Poll(ctx context.Context, req *cluster.PollRequest) (*cluster.PollAnswer, error) {
+	answer := &cluster.PollAnswer{Epoch: 1, Orders: cluster.Orders{Retry: 7}}
 	if req.Wait > 0 && req.Orders == answer.Orders {
 		<-ctx.Done()
 	}
@@ -61,12 +61,12 @@ func TestOrdersAfterFullDisk(t *testing.T) {
 	onNode(t, func(t *testing.T, j *journal, m *machine) {
 		d := startDaemon(t, newReplayer(j, m, "boot", silent()))
 		defer d.stop()
-		var checks []uint64
-		f, _ := parts(d.Replayer, checksSites{}, &fullNotes{failures: 1})
-		f.Handle = func(o cluster.Orders) { checks = append(checks, o.SiteCheck) }
+		var handled []uint64
+		f, _ := parts(d.Replayer, retries{}, &fullNotes{failures: 1})
+		f.Handle = func(o cluster.Orders) { handled = append(handled, o.Retry) }
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // virtual
 		defer cancel()
 		want(t, "error", f.Run(ctx), nil)
-		want(t, "checks of the sites", checks, []uint64{7})
+		want(t, "retries", handled, []uint64{7})
 	})
 }

@@ -64,7 +64,7 @@ func (m *Mirror) ask(ctx context.Context, q Query) (*changes.Batch, error) {
 		text = fmt.Sprintf(previewFormat, q.Share)
 	}
 	conn, err := m.Open(ctx, text, false)
-	if cluster.ReasonOf(err) == cluster.RefusedMalformed { // It is older, or cannot watch this share.
+	if cluster.ReasonOf(err) == cluster.RefusedMalformed { // It cannot watch this share.
 		return &changes.Batch{Gap: true}, nil
 	}
 	if err != nil || conn == nil {

@@ -23,8 +23,6 @@ import (
 // This file is the manager's side of the replica's first copy. The standby loads each database in a session of its
 // own, so the copy must say whose SQL each part is. That cannot be read from a dump with stored programs, whose text
 // can imitate any other. So the dump has only the tables, and each program is sent as one opaque statement.
-//
-// A standby of an earlier version ignores the labels, and runs the parts one after the other.
 
 // label says how the standby runs the SQL of a part. The zero value is for the administrator's own statements.
 type label struct {
@@ -38,12 +36,12 @@ type part struct {
 	wireError
 	label
 	Databases []database.Schema `json:"databases,omitempty"` // in the first part
-	Labelled  bool              `json:"labelled,omitempty"`  // likewise; earlier versions have no labels
+	Labelled  bool              `json:"labelled,omitempty"`  // likewise; always true, for a standby of 0.2.3387
 	Readable  []string          `json:"readable,omitempty"`  // with Views: what the definer may read, as GRANT takes it
 	SQL       []byte            `json:"sql,omitempty"`
 	Password  string            `json:"password,omitempty"` // in the last part
 	Size      int64             `json:"size,omitempty"`     // likewise, in bytes
-	Done      bool              `json:"done,omitempty"`     // marks the last part; earlier versions only have Password
+	Done      bool              `json:"done,omitempty"`     // marks the last part
 }
 
 // sendCopy sends the standby all accounts and a consistent dump of all databases, with its position in the

@@ -76,15 +76,15 @@ type primaryInfo struct {
 	Port     string             `json:"port,omitempty"`
 	Settings database.Variables `json:"settings,omitempty"`
 
-	Databases []string `json:"databases,omitempty"` // earlier versions lack this field and the rest
-	Format    string   `json:"format,omitempty"`    // see variables.format
+	Databases []string `json:"databases,omitempty"`
+	Format    string   `json:"format,omitempty"` // see variables.format
 	Logs      []binlog `json:"logs,omitempty"`
 	Crash     string   `json:"crash,omitempty"` // see lastCrash
 	Exact     bool     `json:"exact,omitempty"` // see record
 
 	Broken *failover.LogEnd `json:"broken,omitempty"` // comes with the error if MariaDB is dead or frozen
 	Sealed bool             `json:"sealed,omitempty"` // see Seal
-	Alive  bool             `json:"alive,omitempty"`  // it is not broken, even if it refuses queries; version 0.1 sets neither
+	Alive  bool             `json:"alive,omitempty"`  // it is not broken; only a standby of 0.2.3387 reads this
 }
 
 // locate returns where database.server runs, seen from the manager here, and its address.

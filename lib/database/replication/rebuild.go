@@ -94,8 +94,6 @@ func (r *Replica) rebuild(ctx context.Context, p *Primary, rec *record, o *KeepO
 	})
 	keep, unique := previousCopy, len(extra) > 0 || rec.Written || rec.Ahead || p.wentBack(r.progress())
 	switch {
-	case p.Databases == nil:
-		return fault.Hint(errors.New("the manager's version of iwx cannot rebuild a replica"), "upgrade iwx on the manager")
 	case len(extra) > 0 && !dead:
 		return r.foreignError(extra)
 	case !rec.Swappable:

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cluster"
 	"iwx/lib/database"
 	"iwx/lib/database/recovery"
 	"iwx/lib/local"
@@ -61,12 +60,9 @@ type Primary struct {
 }
 
 // AskPrimary asks the manager to describe its MariaDB; open connects to Serve. It returns nil without an
-// error if the databases of the sites are not on the manager, or the manager's version has no replicas.
+// error if the databases of the sites are not on the manager.
 func AskPrimary(open func(share string) (io.ReadWriteCloser, error)) (*Primary, error) {
 	conn, err := open(Share)
-	if cluster.ReasonOf(err) == cluster.RefusedMalformed { // a manager of an earlier version
-		return nil, nil
-	}
 	if err != nil {
 		return nil, err
 	}

@@ -85,10 +85,4 @@ func TestAskPrimary(t *testing.T) {
 			t.Errorf("%q: %+v, want %q", server, p.primaryInfo, want)
 		}
 	}
-	p, err := AskPrimary(func(string) (io.ReadWriteCloser, error) {
-		return nil, cluster.Refuse(cluster.RefusedMalformed, "", "the manager has no files at %q for the standby", Share)
-	})
-	if p != nil || err != nil {
-		t.Errorf("a manager of an earlier version: %v, %v", p, err)
-	}
 }

@@ -205,9 +205,6 @@ func (r *Replica) load(ctx context.Context, p *Primary, request string, drops []
 	if in.failure != nil {
 		return nil, "", cmp.Or(context.Cause(ctx), in.failure)
 	}
-	if !in.Labelled {
-		return nil, "", fault.Hint(fault.New(fault.Failed, "the manager's version of iwx is too old to send a first copy that keeps customers' databases isolated"), "upgrade iwx on the manager")
-	}
 
 	statements, finish := append([]string{database.Unlogged, "SET GLOBAL read_only = 1"}, drops...), []string{database.Unlogged}
 	var managersMarks []string

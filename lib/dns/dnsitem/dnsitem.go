@@ -26,7 +26,7 @@ type Peer struct {
 	Key  Key
 }
 
-// KeyName is the name of the manager's own key. Nodes of an earlier version use it too.
+// KeyName is the name of the manager's own key.
 const KeyName = "iwx"
 
 // Key signs transfers and notifies with hmac-sha256. An attacker who has the key of a node can act as

@@ -146,7 +146,7 @@ type Pulse struct {
 
 	Leaving bool `json:"leaving,omitempty"` // the server is about to shut down
 
-	SelfTest *SelfTest `json:"self_test,omitempty"` // nil from a server that has nothing to test, or an earlier version
+	SelfTest *SelfTest `json:"self_test,omitempty"` // nil from a server that has nothing to test
 }
 
 // ListensAt reports whether a socket listens for connections to an address and port.

@@ -33,13 +33,13 @@ type Spec struct {
 
 	SendmailOnly string `json:"sendmail_only,omitempty"` // ids of the users that cannot connect to SMTP, "20000-29999"
 
-	// Only servers that announce cluster.Registration.MailRelay get the following.
-	Certified      bool           `json:"certified,omitempty"`       // on a node: the manager recognizes its certificate
-	CertifiedNodes []netip.Prefix `json:"certified_nodes,omitempty"` // on the manager: the Nodes that have to show theirs
-	AccountHourly  int            `json:"account_hourly,omitempty"`  // conf.Mail.AccountHourly, on the manager
-	SRSDomain      string         `json:"srs_domain,omitempty"`      // conf.Mail.SRSDomain, on the manager
-	MessageMiB     int            `json:"message_mib,omitempty"`     // conf.Mail.MessageMiB
-	Proxy          *Proxy         `json:"proxy,omitempty"`           // nil: no mail port expects the PROXY protocol
+	AccountHourly int    `json:"account_hourly,omitempty"` // conf.Mail.AccountHourly, on the manager
+	SRSDomain     string `json:"srs_domain,omitempty"`     // conf.Mail.SRSDomain, on the manager
+	MessageMiB    int    `json:"message_mib,omitempty"`    // conf.Mail.MessageMiB
+	Proxy         *Proxy `json:"proxy,omitempty"`          // nil: no mail port expects the PROXY protocol
+
+	Certified      bool           `json:"certified,omitempty"`       // true on every node, for those of 0.2.3387
+	CertifiedNodes []netip.Prefix `json:"certified_nodes,omitempty"` // unused, but in the item that 0.2.3387 has stored
 }
 
 // Expiry says how long mail stays in two folders; 0 is forever.

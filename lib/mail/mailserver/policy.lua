@@ -68,9 +68,6 @@ local function origin(task, d)
     return {}
   end
   local first = received(task, server == "local" and d.option.postfix, 1)
-  if user and server == "node" and not first.login and first.ip then
-    return { unnamed = true } -- a node of an earlier version does not pass on the login
-  end
   if server == "local" or user or tostring(task:get_request_header("TLS-Cert-Issuer") or "") == d.option.issuer then
     return first
   end
@@ -415,10 +412,10 @@ local function from_customer(task, d, sender)
 end
 
 -- from_system handles root and the daemons, which may use any address.
-local function from_system(task, d, null_allowed)
+local function from_system(task, d)
   local _, domain = author(task)
   local _, sender_domain = mailbox((task:get_from("smtp") or {})[1])
-  if domain and (sender_domain == domain or null_allowed and not sender_domain) then
+  if domain and (sender_domain == domain or not sender_domain) then
     sign(task, key(d, domain))
   end
 end
@@ -529,10 +526,8 @@ local function identify(task)
     if is_customer(d, sender.uid) then
       from_customer(task, d, sender)
     else
-      from_system(task, d, true)
+      from_system(task, d)
     end
-  elseif sender.unnamed then
-    from_system(task, d, false)
   else
     if sender.unproven then -- Any site on a node can connect from its address, and claim to pass on somebody's mail.
       record_owner(task, "")

@@ -109,12 +109,9 @@ func nodeCF(p Places, s *Spec, table func(string) string) []string {
 	}
 }
 
-// relayhost returns where a node sends its own mail. A manager of an earlier version trusts its address at port 587.
+// relayhost returns where a node sends its own mail.
 func (s *Spec) relayhost() string {
-	if s.Certified {
-		return fmt.Sprintf("[%s]:25", s.Manager)
-	}
-	return fmt.Sprintf("[%s]:587", s.Manager)
+	return fmt.Sprintf("[%s]:25", s.Manager)
 }
 
 // messageSize returns the size limit of a message in bytes.
@@ -245,11 +242,9 @@ func submissionEntries(s *Spec) map[string]string {
 	for name, tls := range map[string]string{"submission": "smtpd_tls_security_level=encrypt", "submissions": "smtpd_tls_wrappermode=yes"} {
 		trusted, others := "", "reject"
 		if s.HasMailboxes && name == "submission" {
-			// The manager's own programs arrive here, as do nodes of an earlier version, which have no other proof than
-			// their address. The filter sees them as the login "node". An unknown node tries again.
-			uncertified := slices.DeleteFunc(slices.Clone(s.Nodes), func(p netip.Prefix) bool { return slices.Contains(s.CertifiedNodes, p) })
+			// The manager's own programs arrive here. The filter sees them as the login "node".
 			trusted = "permit_mynetworks,"
-			others = "defer -o milter_macro_defaults=auth_authen=node -o mynetworks=" + strings.ReplaceAll(networks(slices.Concat(s.Local, uncertified)), " ", ",")
+			others = "defer -o milter_macro_defaults=auth_authen=node -o mynetworks=" + strings.ReplaceAll(networks(s.Local), " ", ",")
 		}
 		for _, at := range at {
 			entries[at+name+"/inet"] = at + name + " inet n - n - - smtpd -o syslog_name=postfix/" + name + " -o " + tls + " -o smtpd_tls_ask_ccert=no -o smtpd_sasl_auth_enable=yes" +

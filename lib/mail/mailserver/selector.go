@@ -18,7 +18,7 @@ func SubmittedSince(uid string, since int64) string { return fmt.Sprint(uid, ">=
 func SubmittedBefore(uid string, since int64) string { return fmt.Sprint(uid, "<", since) }
 
 // Matches reports whether a selector means this message. A selector is an Owner, Spam, "#" and a queue ID, or a result of
-// SubmittedSince or SubmittedBefore, for which servers of an earlier version find nothing.
+// SubmittedSince or SubmittedBefore.
 func (w *Waiting) Matches(selector string) bool {
 	var since int64
 	if _, err := fmt.Sscanf(strings.TrimPrefix(selector, w.Owner), ">=%d", &since); err == nil {

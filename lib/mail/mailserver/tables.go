@@ -163,7 +163,7 @@ func (t tables) addRoutes(b *addressBook, s *Spec) {
 			t.add("transport", a.Name, ":")
 		}
 	}
-	for _, node := range s.CertifiedNodes {
+	for _, node := range s.Nodes {
 		t.add("nodes", node.Addr().String(), "permit_tls_all_clientcerts, defer_unauth_destination")
 	}
 }

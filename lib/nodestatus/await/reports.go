@@ -30,13 +30,10 @@ func Reports(c context.Context, server *local.Server, ids []string, timeout time
 			number = max(number, last.Seen+1)
 		}
 	}
-	if number, err = orderChecksV01(c, server, nodes, number); err != nil {
-		return nil, 0, err
-	}
 	ctx, cancel := context.WithTimeout(c, timeout)
 	defer cancel()
 	for _, n := range nodes {
-		if !n.Status.Checks {
+		if n.Status.Once {
 			continue
 		}
 		request := number
@@ -59,7 +56,8 @@ func Reports(c context.Context, server *local.Server, ids []string, timeout time
 	return nodes, number, err
 }
 
-// Reporting reports whether a node can answer the request of that number, and has not.
+// Reporting reports whether a node can answer the request of that number, and has not. One that only runs iwx-queued
+// --once cannot be asked; it checks its sites in each run.
 func Reporting(n *cluster.Node, number uint64) bool {
-	return n.QueueState() != cluster.StateUnreachable && n.Status.Sites != nil && n.Status.Sites.Seen < number
+	return n.QueueState() != cluster.StateUnreachable && !n.Status.Once && n.Status.Sites != nil && n.Status.Sites.Seen < number
 }

@@ -1,5 +1,5 @@
 // Package logs reads the logs of all servers, for iwx-site log and iwx-mail. It asks the nodes page by page, over
-// their channels. Nodes of version 0.1 have none, and get a cluster.LogRequest instead.
+// their channels.
 package logs
 
 import (
@@ -59,7 +59,6 @@ type Reader struct {
 	first   weblog.Request
 	sources []*source
 	follow  bool
-	readerV01
 }
 
 // source is a server whose logs are read.
@@ -71,14 +70,12 @@ type source struct {
 	reply       chan *cluster.LogPage // of the open call, nil if there is none; it yields nil if the node cannot be reached
 	user        *weblog.UserLog       // it is this log, not a server
 	failed      bool                  // it cannot read its log
-	sourceV01
 }
 
 // isLocal reports whether the source is this server, whose logs are read without a request.
 func (s *source) isLocal() bool { return s.id == "" }
 
-// Open returns a reader for the logs of the manager and of all nodes. Call it on the manager. Close the
-// reader, or the nodes go on sending lines for a minute.
+// Open returns a reader for the logs of the manager and of all nodes. Call it on the manager.
 func Open(ctx context.Context, server *local.Server, request weblog.Request) (*Reader, error) {
 	nodes, err := server.Store.Statuses(ctx)
 	if err != nil {
@@ -89,7 +86,7 @@ func Open(ctx context.Context, server *local.Server, request weblog.Request) (*R
 	for i := range nodes {
 		r.sources = append(r.sources, &source{name: nodes[i].Name, id: nodes[i].ID})
 	}
-	return r, r.openV01()
+	return r, nil
 }
 
 // Add adds a log to which all servers write. Its lines have this name in place of a server's.
@@ -165,7 +162,7 @@ func (r *Reader) exchange() (lines []Line, err error) {
 			if page, err = Read(r.ctx, r.Server, request, r.Now()); err != nil {
 				return nil, err
 			}
-		} else if page, err = r.answer(s, nodes); err != nil {
+		} else if page, err = r.answer(s); err != nil {
 			return nil, err
 		}
 		if page != nil {
@@ -175,20 +172,20 @@ func (r *Reader) exchange() (lines []Line, err error) {
 					lines = append(lines, Line{line, s.name})
 				}
 			}
-			s.after, s.asked, s.complete = page.Next, "", s.complete || !page.More
+			s.after, s.complete = page.Next, s.complete || !page.More
 			request.Lines, request.After = 0, s.after
 		}
 
 		if s.isLocal() || s.failed || s.complete && !r.follow || s.reply != nil {
 			continue
 		}
-		if n := lists.Find(nodes, func(n cluster.Node) bool { return n.ID == s.id }); n != nil && n.Status.Channel {
-			s.reply, s.asked = r.call(n, request), ""
+		if n := lists.Find(nodes, func(n cluster.Node) bool { return n.ID == s.id }); n != nil {
+			s.reply = r.call(n, request)
 		} else {
-			r.askV01(s, request)
+			s.unreachable = true // It has left the cluster.
 		}
 	}
-	return lines, r.sendV01()
+	return lines, nil
 }
 
 // call asks a node for a page in the background; see source.reply.
@@ -206,25 +203,19 @@ func (r *Reader) call(n *cluster.Node, request weblog.Request) chan *cluster.Log
 
 // answer returns the page with which the node s has answered its open request, or nil if there is none yet. It updates
 // s.unreachable. If the answer is an error, it marks s as failed and returns the result of r.Failed.
-func (r *Reader) answer(s *source, nodes []cluster.Node) (_ *weblog.Page, err error) {
+func (r *Reader) answer(s *source) (*weblog.Page, error) {
 	var page *cluster.LogPage
 	select {
 	case page = <-s.reply:
 		s.reply, s.unreachable = nil, page == nil
 	default:
 	}
-	if n := lists.Find(nodes, func(n cluster.Node) bool { return n.ID == s.id }); n != nil && !n.Status.Channel && page == nil {
-		page, err = r.answerV01(s, n)
-	}
 	if page == nil {
 		return nil, nil
 	}
-	if err == nil && (page.Error != "" || page.Page == nil) {
-		err = fault.New(fault.Failed, "%s", cmp.Or(page.Error, "no log lines were returned"))
-	}
-	if err != nil {
+	if page.Error != "" || page.Page == nil {
 		s.failed = true
-		return nil, r.Failed(fault.Errorf("logs of %s: %w", s.name, err))
+		return nil, r.Failed(fault.New(fault.Failed, "logs of %s: %s", s.name, cmp.Or(page.Error, "no log lines were returned")))
 	}
 	return page.Page, nil
 }

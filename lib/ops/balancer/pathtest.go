@@ -99,10 +99,8 @@ func TestPaths(ctx context.Context, s *local.Server) (results []PathResult, err 
 		return n.Membership != cluster.Member || n.Address == s.Identity.Address // a promoted server lists itself for a while
 	})
 	for _, n := range nodes {
-		order := &cluster.PathTest{Until: s.Now().Add(pathTestLimit), Nonce: pki.NewID()}
-		if orders[n.ID] = order; n.Network != nil {
-			order.Ports = ports[:min(len(ports), maxPorts)]
-		}
+		order := &cluster.PathTest{Nonce: pki.NewID(), Ports: ports[:min(len(ports), maxPorts)]}
+		orders[n.ID] = order
 		if c.Balancing.Engine == "ipvs" {
 			order.Paths = paths
 		}
@@ -126,7 +124,7 @@ func TestPaths(ctx context.Context, s *local.Server) (results []PathResult, err 
 			case failed != nil:
 				r.Result = pathtest.Untested("iwx-cluster-setup status", "%v", failed)
 			case e.Report == nil:
-				r.Result, r.Absent, r.Awaited = pathtest.Untested("iwx-node show "+n.Name, "it did not respond within %s", pathTestLimit), true, n.Network != nil
+				r.Result, r.Absent, r.Awaited = pathtest.Untested("iwx-node show "+n.Name, "it did not respond within %s", pathTestLimit), true, true
 			default:
 				r.Result = e.Judge(path)
 			}
@@ -159,19 +157,19 @@ func exchange(ctx context.Context, s *local.Server, here []host.Address, orders 
 	}
 	ctx, done := context.WithTimeout(ctx, pathTestLimit)
 	sent := panics.Start(func() (err error) { replies, err = pathtest.Ask(ctx, here, peers); return err })
-	reports, err = collectReports(ctx, s, nodes, orders)
+	reports = collectReports(ctx, s, nodes, orders)
 	done()
-	err = errors.Join(err, <-sent)
+	err = <-sent
 	return replies, reports, err
 }
 
 // collectReports asks all reachable nodes at once to run their tests. It tries again until ctx ends, since a daemon may be
 // restarting. A node without a valid report is left out.
-func collectReports(ctx context.Context, s *local.Server, nodes []cluster.Node, orders map[string]*cluster.PathTest) (map[string]*cluster.PathTestReport, error) {
+func collectReports(ctx context.Context, s *local.Server, nodes []cluster.Node, orders map[string]*cluster.PathTest) map[string]*cluster.PathTestReport {
 	answers := make([]*cluster.PathTestReport, len(nodes))
 	var calls sync.WaitGroup
 	for i, n := range nodes {
-		if orders[n.ID] == nil || !n.Status.Checks || !n.SilentSince.IsZero() {
+		if orders[n.ID] == nil || n.Status.Once || !n.SilentSince.IsZero() {
 			continue
 		}
 		calls.Go(func() {
@@ -185,12 +183,12 @@ func collectReports(ctx context.Context, s *local.Server, nodes []cluster.Node, 
 			})
 		})
 	}
-	reports, err := orderTestsV01(ctx, s, nodes, orders)
 	calls.Wait()
+	reports := map[string]*cluster.PathTestReport{}
 	for i, report := range answers {
 		if report != nil {
 			reports[nodes[i].ID] = report
 		}
 	}
-	return reports, err
+	return reports
 }

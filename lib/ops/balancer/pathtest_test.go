@@ -17,7 +17,7 @@ import (
 	"iwx/lib/sys/testenv"
 )
 
-// Tests and reports pass through the channel unchanged, and nobody waits for a silent one.
+// Tests and reports pass through the channel unchanged, and nobody waits for a node that is silent or has no daemon.
 func TestCollectReports(t *testing.T) {
 	s := &local.Server{Paths: host.Paths{Run: t.TempDir()}}
 	port := testenv.FreePort(t, "127.0.0.1")
@@ -34,10 +34,9 @@ func TestCollectReports(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	go hub.Serve(ctx, s.Run)
-	status := cluster.Status{Channel: true, Checks: true}
-	nodes := []cluster.Node{{Status: status}, {ID: "silent", Status: status, SilentSince: time.Now()}} // The hub answers for the empty ID.
-	reports, err := collectReports(ctx, s, nodes, map[string]*cluster.PathTest{"": order, "silent": order})
-	if err != nil || ctx.Err() != nil || len(reports) != 1 || !reflect.DeepEqual(reports[""], want) {
-		t.Errorf("got %+v, %v, %v", reports, err, ctx.Err())
+	nodes := []cluster.Node{{}, {ID: "silent", SilentSince: time.Now()}, {ID: "once", Status: cluster.Status{Once: true}}} // The hub answers for the empty ID.
+	reports := collectReports(ctx, s, nodes, map[string]*cluster.PathTest{"": order, "silent": order, "once": order})
+	if ctx.Err() != nil || len(reports) != 1 || !reflect.DeepEqual(reports[""], want) {
+		t.Errorf("got %+v, %v", reports, ctx.Err())
 	}
 }

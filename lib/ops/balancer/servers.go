@@ -109,13 +109,11 @@ func relayOf(doc converge.Document, status *converge.Status) lb.Relay {
 }
 
 // proxiedServices returns lb.Server.Proxied: the items that a server has applied, and those that it has to keep because
-// its relay cannot run. The server may have applied an older profile: the checks find out whether it works. LoadTraffic
-// does not know all that a node's version supports, but the report shows it.
+// its relay cannot run. The server may have applied an older profile: the checks find out whether it works.
 func proxiedServices(doc converge.Document, status *converge.Status) (names []string) {
 	if status == nil {
 		return nil
 	}
-	items := slices.Concat(doc.Items, doc.Unknown)
 	for _, result := range status.Items {
 		if result.Kind != siteitem.KindClientAddress {
 			continue
@@ -127,7 +125,7 @@ func proxiedServices(doc converge.Document, status *converge.Status) (names []st
 			return item.Name != "http" || item.Digest() == result.Digest && trustsManager(item, doc)
 		}
 		isKept := result.Removal && result.Name != "http"
-		if isKept || !result.Removal && slices.ContainsFunc(items, isApplied) {
+		if isKept || !result.Removal && slices.ContainsFunc(doc.Items, isApplied) {
 			names = append(names, result.Name)
 		}
 	}

@@ -109,12 +109,12 @@ func TestNewNodeWaitsForItsBaseline(t *testing.T) {
 	}
 }
 
-// Only nodes of a recent version get a PROXY port for ManageSieve, and the balancer must use it there alone.
+// The balancer passes the clients of ManageSieve on to a relay, and to the PROXY port of a node without one.
 func TestManageSieveIsProxied(t *testing.T) {
 	ctx, vip := t.Context(), netip.MustParseAddr("192.0.2.100")
 	s := newManager(t)
 	joinNodes(t, s, 2)
-	_, err := s.Store.SaveSyncState(ctx, "n0", cluster.SyncState{Seen: time.Now(), Mail: true, MailRelay: true})
+	_, err := s.Store.SaveSyncState(ctx, "n0", cluster.SyncState{Seen: time.Now(), Protocol: cluster.Protocol})
 	must(t, err)
 	must(t, s.Store.ChangeBalancing(ctx, func(lb.Setup) (lb.Setup, error) {
 		return lb.Setup{Engine: "haproxy", VIPs: []lb.VIP{{Addr: vip}}, Policies: []lb.Policy{{Service: "tcp", VIP: vip, Port: 4190, ServerPort: 4190, Forwarding: lb.Proxy}}}, nil
@@ -122,8 +122,8 @@ func TestManageSieveIsProxied(t *testing.T) {
 	applies(t, s, 0)
 	servers, err := Servers(ctx, s, nil)
 	must(t, err)
-	for i, want := range []bool{true, true, false} {
-		if (slices.Contains(servers[i].Proxied, "sieve") || slices.Contains(servers[i].Relay.Ports, 4190)) != want {
+	for i, hasRelay := range []bool{true, true, false} {
+		if slices.Contains(servers[i].Relay.Ports, 4190) != hasRelay || slices.Contains(servers[i].Proxied, "sieve") == hasRelay {
 			t.Errorf("%s has PROXY ports for %q", servers[i].Name, servers[i].Proxied)
 		}
 	}

@@ -1,7 +1,6 @@
 package dns
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -236,7 +235,6 @@ func (a secondaryApplier) begin(item converge.Item) (*bind.Server, *dnsitem.Seco
 	if err := item.Decode(&want); err != nil {
 		return nil, nil, err
 	}
-	want.Key.Name = cmp.Or(want.Key.Name, dnsitem.KeyName) // A manager of an earlier version sends no name.
 	b, err := NameServer(a.server, a.now)
 	return b, &want, err
 }

@@ -24,9 +24,6 @@ import (
 // Sign turns on DNSSEC for zones, and returns their keys once it is safe to publish the DS records: the keys are
 // backed up, the standby has them, and every name server of the cluster gives signed answers. Repeating it is safe.
 func Sign(ctx context.Context, server *local.Server, names []string) (keys []state.ZoneKey, err error) {
-	if err := checkStandby(ctx, server); err != nil {
-		return nil, err
-	}
 	if keys, err = setSigned(ctx, server, names, true); err != nil {
 		return nil, err
 	}
@@ -35,21 +32,6 @@ func Sign(ctx context.Context, server *local.Server, names []string) (keys []sta
 	}
 	return keys, fault.Hint(fault.Wrap(err, "the zone is signed, but do not publish a DS record yet"), "%s\nthen run this command again",
 		cmp.Or(fault.HintOf(err), "iwx-cluster-setup status"))
-}
-
-// checkStandby fails if the standby's version of iwx would serve the zones unsigned after a takeover.
-func checkStandby(ctx context.Context, server *local.Server) error {
-	standby, err := server.Store.Standby(ctx)
-	if err != nil {
-		return err
-	}
-	nodes, err := server.Store.Registrations(ctx)
-	for i := range nodes {
-		if n := &nodes[i]; n.ID == standby.Node && !n.SelfTests { // Both came with the same version.
-			return fault.Hint(fault.New(fault.Failed, "the standby %s has an older version of iwx, which cannot sign zones", n.Name), "iwx-node upgrade %s", n.Name)
-		}
-	}
-	return err
 }
 
 // setSigned turns signing on or off, and has BIND serve the result. It creates the keys that are missing.

@@ -22,12 +22,10 @@ import (
 // Ask sends a request about mail to all servers, and returns their records in JSON, ordered by time. If a server does
 // not answer within limit or cannot read its log, the list is incomplete, and missing says so.
 func Ask(ctx context.Context, server *local.Server, request weblog.Request, limit time.Duration) (lines []logs.Line, missing, err error) {
-	request.Domain = "-" // for which earlier versions of iwx find nothing
 	reader, err := logs.Open(ctx, server, request)
 	if err != nil {
 		return nil, nil, err
 	}
-	defer reader.Close()
 	reader.Failed = func(err error) error {
 		server.Warnf("%v", err)
 		missing = fault.New(fault.Unhealthy, "messages are missing")
@@ -206,8 +204,7 @@ func findQueued(ctx context.Context, server *local.Server, senders Senders) (fou
 	return found, missing, nil
 }
 
-// holdOwners has all servers hold the mail of the owners of these messages. A node of an earlier version cannot, so the
-// manager's filter holds its mail when that arrives.
+// holdOwners has all servers hold the mail of the owners of these messages.
 func holdOwners(ctx context.Context, server *local.Server, messages []queued) error {
 	var owners []string
 	for _, message := range messages {

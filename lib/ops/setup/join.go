@@ -112,7 +112,7 @@ func (j *joining) join() error {
 	request := &cluster.JoinRequest{
 		TokenID: j.token.ID.String(), Secret: j.token.Secret[:],
 		CSR:   string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
-		Facts: j.Facts, Version: suite.Version, Time: j.Now().UnixMilli(), Ignore: j.ignore, Installs: true,
+		Facts: j.Facts, Version: suite.Version, Protocol: cluster.Protocol, Time: j.Now().UnixMilli(), Ignore: j.ignore, Installs: true,
 	}
 	if j.Identity != nil {
 		request.NodeID, request.Start = j.Identity.NodeID, j.Identity.Start
@@ -160,7 +160,7 @@ func (j *joining) save() error {
 	id := &cluster.Identity{
 		Role: cluster.RoleNode, ClusterID: a.ClusterID, ClusterName: a.ClusterName, NodeID: a.NodeID, Name: a.Name,
 		MachineID: j.Facts.MachineID, Manager: j.token.Manager, Address: j.Address,
-		LogKey: a.LogKey, Signs: a.Signature != nil, Start: a.Start, SetupAt: j.Now(),
+		LogKey: a.LogKey, Start: a.Start, SetupAt: j.Now(),
 	}
 	if manager, err := netip.ParseAddrPort(a.Manager); err == nil {
 		id.Manager = manager

@@ -57,8 +57,6 @@ func (r *inspection) reportFailover() error {
 		d.Reason, d.Hint = "the standby is unreachable", "on "+rows[i].Name+": iwx-cluster-setup status"
 	case rows[i].Status.Failover == nil || rows[i].Status.Failover.Decision.State == "":
 		d.Reason, d.Hint = "the standby has not reported yet", "iwx-node show "+rows[i].Name
-	case f.Broken && !rows[i].Status.Failover.Health:
-		d.Reason, d.Hint = "the standby's version cannot replace a broken manager", "install this version of iwx on "+rows[i].Name
 	default:
 		if d = rows[i].Status.Failover.Decision; f.Broken && d.State == failover.Ready {
 			d.Reason += "; it would also replace a broken manager"

@@ -83,13 +83,13 @@ func errNoStandby() error {
 	return fault.Hint(fault.New(fault.Failed, "the cluster has no standby"), "iwx-node edit NAME --standby")
 }
 
-// checkReporting fails unless a node is connected, and its version knows automatic failover.
+// checkReporting fails unless a node is connected, and has reported its part in automatic failover.
 func checkReporting(n *cluster.Node) error {
 	switch {
 	case n.QueueState() == cluster.StateUnreachable:
 		return fault.Hint(fault.New(fault.Failed, "node %s is unreachable", n.Name), "on %s: iwx-cluster-setup status", n.Name)
 	case n.Status.Failover == nil:
-		return fault.Hint(fault.New(fault.Failed, "the version of iwx on %s has no automatic failover", n.Name), "install this version of iwx on %s", n.Name)
+		return fault.Hint(fault.New(fault.Failed, "node %s has not reported yet", n.Name), "iwx-node show %s", n.Name)
 	}
 	return nil
 }
@@ -156,9 +156,7 @@ func Arm(here *setup.Host, witness string, broken *bool, limit time.Duration) er
 	if err := c.checkServers(node); err != nil {
 		return err
 	}
-	if broken = cmp.Or(broken, new(c.cluster.Failover.Broken)); *broken && !c.standby.Status.Failover.Health {
-		return fault.Hint(fault.New(fault.Failed, "the version of iwx on %s cannot replace a broken manager", c.standby.Name), "install this version of iwx on %s", c.standby.Name)
-	}
+	broken = cmp.Or(broken, new(c.cluster.Failover.Broken))
 	if err := c.testFence(); err != nil {
 		return err
 	}

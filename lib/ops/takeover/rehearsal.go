@@ -20,9 +20,6 @@ const (
 // askReady fails if the manager would refuse to hand over.
 func (p *promotion) askReady() error {
 	_, err := p.client.Mirror(p.Ctx, p.recipient, ReadyShare, false)
-	if cluster.ReasonOf(err) == cluster.RefusedMalformed {
-		return nil // a manager of an earlier version objects only when it is asked to stop
-	}
 	return err
 }
 
@@ -72,9 +69,6 @@ func (p *promotion) warnOfLacks(lacks []cluster.Lack) {
 // tryBackup has the manager rehearse its side, and opens the backup that it sends.
 func (p *promotion) tryBackup() error {
 	conn, err := p.open(RehearsalShare)
-	if cluster.ReasonOf(err) == cluster.RefusedMalformed { // a manager of an earlier version
-		return nil
-	}
 	if err != nil {
 		return err
 	}

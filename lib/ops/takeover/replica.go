@@ -180,8 +180,6 @@ func (p *promotion) refuseWithoutReplica(cause error) error {
 	case p.primary == nil:
 	case p.primary.Broken != nil:
 		hint = acceptLoss
-	case !p.primary.Alive && p.primary.Settings["version"] == "": // An earlier version cannot tell what a dead MariaDB has.
-		hint = "or give up any writes that the replica lacks: power the manager off, then run here: iwx-standby promote --fenced"
 	}
 	err := fault.New(fault.Failed, "switchover cancelled, because the databases would not be carried over: %s", fault.Message(cause))
 	return fault.Hint(err, "%s", strings.TrimSpace(fault.HintOf(cause)+"\n"+hint))

@@ -44,11 +44,9 @@ func TestShimUsage(t *testing.T) {
 		code int
 		text string
 	}{
-		{nil, 2, "usage: iwx-attempt DIRECTORY [LOCKED-DESCRIPTOR]"},
-		{[]string{"a", "3", "b"}, 2, "usage: iwx-attempt DIRECTORY [LOCKED-DESCRIPTOR]"},
-		{[]string{missing}, 1, "open " + missing + "/spec: no such file or directory"},
-		{[]string{missing, "x"}, 1, `descriptor "x" is not a number`},
-		{[]string{missing, "77"}, 1, "fstat descriptor 77: bad file descriptor"},
+		{nil, 2, "usage: iwx-attempt --serve [DIRECTORY]"},
+		{[]string{missing}, 2, "usage: iwx-attempt --serve [DIRECTORY]"},
+		{[]string{"--serve", "a", "b"}, 2, "usage: iwx-attempt --serve [DIRECTORY]"},
 	} {
 		cmd := exec.Command(self, tt.args...)
 		cmd.Env = []string{usageVariable + "=1"}

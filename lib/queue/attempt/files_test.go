@@ -11,7 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"iwx/lib/queue/attempt/record"
+	"iwx/lib/queue/attempt/shim"
 	"iwx/lib/sys/process"
 	"iwx/lib/sys/testenv"
 )
@@ -85,19 +88,38 @@ func TestKilledBeforeFork(t *testing.T) {
 	}
 }
 
-// runShim runs the shim as a service manager does: without a descriptor. The
-// wrapper is a command line to start it through, or nil.
+// runShim runs the shim for one attempt, without a runner. The wrapper
+// is a command line to start it through, or nil.
 func runShim(t *testing.T, f attemptDirs, wrapper ...string) (code int, stderr string) {
 	t.Helper()
+	spec, err := os.OpenFile(f.specPath(testID), os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer spec.Close()
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(pair[0])
+	theirs := os.NewFile(uintptr(pair[1]), "socket")
+	defer theirs.Close()
+	if err := unix.Sendmsg(pair[0], []byte(f.dir(testID)), unix.UnixRights(int(spec.Fd())), nil, 0); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Shutdown(pair[0], unix.SHUT_WR); err != nil {
+		t.Fatal(err)
+	}
+
 	var text strings.Builder
-	argv := append(wrapper, shimPath, f.dir(testID))
+	argv := append(wrapper, shimPath, shim.ServeFlag)
 	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Stderr = &text
+	cmd.Stdin, cmd.Stderr = theirs, &text
 	cmd.Run()
 	return cmd.ProcessState.ExitCode(), text.String()
 }
 
-func TestShimLocksByItself(t *testing.T) {
+func TestShimStartsOnce(t *testing.T) {
 	f := created(t, Spec{Argv: []string{"/bin/sh", "-c", "echo here; exit 2"}})
 	if code, stderr := runShim(t, f); code != 0 || stderr != "" {
 		t.Errorf("shim: exit code %d, %q", code, stderr)

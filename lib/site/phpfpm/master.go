@@ -46,6 +46,7 @@ func (s *Server) Files() []string {
 // socket. It drops the settings that only protect a shared master, which the pool has for the sake of servers with
 // version 0.1. The caller adds the PATH. It also returns the number of workers.
 func OwnMaster(pool, socket string) (config string, workers int) {
+	// Stored pools of releases up to 0.2.3387 have these settings, for the shared master of version 0.1.
 	dropped := strings.Fields(`[global] process_control_timeout rlimit_files user group listen listen.owner listen.group listen.mode
 		env[PATH] pm.process_idle_timeout php_admin_value[open_basedir] php_admin_value[opcache.validate_permission] php_admin_value[opcache.restrict_api]`)
 	var b strings.Builder

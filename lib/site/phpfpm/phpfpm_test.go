@@ -33,14 +33,16 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestOwnMaster: a rendered pool protects a shared master, and an own master does without that.
+// TestOwnMaster: a stored pool may have settings for a shared master, and an own master does without them.
 func TestOwnMaster(t *testing.T) {
 	s := site.Site{Domain: "a.example", Account: site.Account{User: "a", UID: 20000}, Settings: site.Settings{PHP: "8.2", PHPSettings: []string{"memory_limit=99M"}}}
 	s.SetDir("/srv/iwx/home/a")
-	pool, err := Pool{Site: &s, WebServer: "www-data", PHP: conf.PHP{MaxChildren: 7}}.Render("")
+	pool, err := Pool{Site: &s, PHP: conf.PHP{MaxChildren: 7}}.Render("")
 	if err != nil || !WantsOwnMaster(pool) {
 		t.Fatal(err, pool)
 	}
+	pool += "user = 20000\nlisten = \"" + s.PHPSocket() + "\"\nphp_admin_value[open_basedir] = /srv\n" +
+		"php_admin_value[opcache.validate_permission] = on\nphp_admin_value[opcache.restrict_api] = /nonexistent/\n"
 	config, workers := OwnMaster(pool, "/run/a.sock")
 	for _, setting := range []string{"open_basedir", "validate_permission", "restrict_api", "\nuser = ", s.PHPSocket()} {
 		if !strings.Contains(pool, setting) || strings.Contains(config, setting) {

@@ -16,11 +16,10 @@ var poolText string
 
 // Pool is the pool of a site, php-fpm.conf(5). Its methods are for the template.
 type Pool struct {
-	Site      *site.Site
-	WebServer string // the user and the group of the web server, who alone can connect
-	PHP       conf.PHP
-	Redis     *Redis // nil if it does not keep the sessions
-	Mark      string // vhost.Mark
+	Site  *site.Site
+	PHP   conf.PHP
+	Redis *Redis // nil if it does not keep the sessions
+	Mark  string // vhost.Mark
 }
 
 // Dir returns the path of one of site.PHPDirs.

@@ -351,7 +351,7 @@ func (u Units) Difference(spec *site.Spec) string {
 }
 
 // VHost returns the virtual host of a site as this server needs it. The manager renders it with the PHP socket of
-// version 0.1, whose servers may still be in the cluster. That path cannot be reused: the shared PHP-FPM deletes it
+// version 0.1, which stored virtual hosts have too. That path cannot be reused: the shared PHP-FPM deletes it
 // when it gives up the site. web is nil if the text is for another web server.
 func (u Units) VHost(web *vhost.Server, s *site.Site, text string) string {
 	if s.PHP != "" {

@@ -221,8 +221,8 @@ func WithRoot(root, text string) string { return strings.ReplaceAll(text, rootMa
 
 var olderRules = input.Pattern(`(?s)\t# Begin of rules for older versions of iwx\n.*?# End of rules for older versions of iwx\n`)
 
-// WithoutOlderRules removes the rules that only servers with an older version of iwx need from a virtual host. On those,
-// a site's own Apache does not protect hidden files, so the shared web server has to refuse every such URL.
+// WithoutOlderRules removes the rules that releases up to 0.2.3387 rendered for older servers. Stored virtual hosts and
+// copies of their templates still have them.
 func WithoutOlderRules(text string) string { return olderRules().ReplaceAllString(text, "") }
 
 // Render returns the virtual host of a site.

@@ -42,7 +42,7 @@ type Request struct {
 	Lines  int    `json:"lines,omitempty"` // the last ones in each log
 	After  string `json:"after,omitempty"` // instead: all lines after a page, its Next
 
-	// These select lines; see Selects. Nodes of version 0.1 ignore them.
+	// These select lines; see Selects.
 	From   int64 `json:"from,omitempty"` // Unix milliseconds
 	Errors bool  `json:"errors,omitempty"`
 

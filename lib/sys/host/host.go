@@ -43,7 +43,7 @@ type Facts struct {
 	Addresses []Address `json:"addresses"`           // in the order of the interfaces
 	Users     []User    `json:"users"`               // ordinary ones, see FirstUID
 	Services  []User    `json:"services,omitempty"`  // of the services that a cluster carries
-	Network   *Network  `json:"network,omitempty"`   // nil from an earlier version
+	Network   *Network  `json:"network,omitempty"`   // nil if an earlier version has stored the facts
 }
 
 // Read collects the facts of the server below root. Given addresses replace
@@ -77,7 +77,7 @@ func Read(root string, given ...netip.Addr) (Facts, error) {
 	if f.Addresses, err = addresses(given); err != nil {
 		return Facts{}, err
 	}
-	f.Network = &Network{Relay: true}
+	f.Network = &Network{}
 	if !p.Sandboxed() {
 		_, noNFT := exec.LookPath("nft")
 		f.Network.NoNFTables = noNFT != nil

@@ -15,7 +15,6 @@ type Network struct {
 	Outward []netip.Addr `json:"outward,omitempty"` // see Outward
 	NoIPv6  bool         `json:"no_ipv6,omitempty"` // it has no IPv6 default route
 
-	Relay      bool `json:"relay,omitempty"`       // its version of iwx has the relay for client addresses
 	NoNFTables bool `json:"no_nftables,omitempty"` // it lacks nft(8), which that needs
 }
 

@@ -83,14 +83,6 @@ func (m Manager) Pending(ctx context.Context) (names, keptBack []string, err err
 	return lists.Unique(names), keptBack, nil
 }
 
-// UpgradeScript returns a shell command that upgrades one package, for a server that cannot call Upgrade.
-func (m Manager) UpgradeScript(name string) string {
-	if m.Family.RPM {
-		return "dnf -y --refresh upgrade " + name
-	}
-	return "apt-get -q update && NEEDRESTART_SUSPEND=1 apt-get " + strings.Join(aptUpgrade("--no-simulate", name), " ")
-}
-
 // Stamp returns a text that changes when a package is installed, or automatic upgrades are configured.
 func (m Manager) Stamp() (stamp string) {
 	for _, pattern := range []string{"var/lib/dpkg/status", "var/lib/rpm/*.sqlite", "etc/apt/apt.conf.d/*", "etc/dnf/*.conf", "etc/systemd/system/*timer*"} {

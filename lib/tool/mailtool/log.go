@@ -88,7 +88,7 @@ func (v *logVerb) deliveries(c *cli.Context, m *mailboxes) (list []messageTrace[
 	for _, r := range answers {
 		if r.is.State == mailserver.Passed {
 			q.Passed[r.is.ID] = r.is
-		} else if q.Matches(&r.is) { // A node of an earlier version cannot select a domain.
+		} else if q.Matches(&r.is) {
 			list = append(list, r)
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"iwx/lib/cli"
-	"iwx/lib/cluster"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/site/weblog"
@@ -62,13 +61,7 @@ func (m *mailboxes) act(c *cli.Context, action string, batches []batch, limit ti
 			}
 		}
 	}
-	nodes, err := m.Store.Registrations(c)
-	for i := range nodes {
-		if n := &nodes[i]; n.Membership == cluster.Member && n.Mail && !n.MailRelay && missing == nil {
-			missing = fault.Hint(fault.New(fault.Unhealthy, "%s runs an older version of iwx, so its queue is unchanged", n.Name), "upgrade it, or use postsuper(1) there")
-		}
-	}
-	return total, missing, err
+	return total, missing, nil
 }
 
 type releaseVerb struct{ selection }

@@ -32,7 +32,7 @@ var (
 const listHint = "iwx-mail queue -o id,owner,reason"
 
 // A batch is a selector for mailserver.Act, and the messages that it means now, once for each recipient. Each server gets
-// one selector at a time, since an earlier version understands only one.
+// one selector at a time.
 type batch struct {
 	selector string
 	messages []mailserver.Waiting
@@ -84,9 +84,6 @@ func (m *mailboxes) narrow(all batch, deleted bool) batch {
 		selector = mailserver.SubmittedBefore(all.selector, present.Since)
 	}
 	named := lists.Filter(all.messages, func(w mailserver.Waiting) bool { return w.Matches(selector) })
-	if len(named) == len(all.messages) { // Nodes of an earlier version understand only the plain UID.
-		return all
-	}
 	return batch{selector, named}
 }
 

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"iwx/lib/cli"
-	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
@@ -91,9 +90,6 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 				jobs = append(jobs, one)
 			}
 		}
-	}
-	if len(jobs) > 0 && slices.ContainsFunc(members, func(n cluster.Node) bool { return n.Name == jobServer && n.Status.SiteFormat < site.FormatPrograms }) {
-		c.Warnf("until iwx is upgraded on %s, only shared crontabs run, without results or overlapping runs", jobServer)
 	}
 	if len(jobs) > 0 && jobServer == "" && !server.WarnIfDown("no cron jobs will run") {
 		c.Warnf("no server is currently running the cron jobs")

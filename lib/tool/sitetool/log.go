@@ -57,7 +57,6 @@ func (v *logVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	defer r.Close()
 	if row.PHP != "" {
 		r.Add("php", weblog.UserLog{Path: filepath.Join("/", server.Root, row.PHPDir("log"), "php.log"), UID: row.UID})
 	}

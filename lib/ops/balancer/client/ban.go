@@ -3,8 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"net/netip"
 	"os/exec"
 	"slices"
@@ -14,7 +12,6 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/converge/firewall"
 	"iwx/lib/desired"
-	"iwx/lib/site"
 	"iwx/lib/site/siteitem"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -80,17 +77,11 @@ func (b *Balancing) Ban(ctx context.Context, named, listed []state.Ban, lasts ti
 		return nil, fault.Hint(fault.New(fault.Failed, "bans need nftables, which is not installed"),
 			"install it on every server: iwx-queue run --baseline -- %s", host.FamilyOf("").InstallPackages("nftables"))
 	}
-	known, err1 := desired.LoadAddresses(ctx, b.Server)
-	nodes, err2 := b.Store.Statuses(ctx)
-	if err := errors.Join(err1, err2); err != nil {
+	known, err := desired.LoadAddresses(ctx, b.Server)
+	if err != nil {
 		return nil, err
 	}
 	var wrong, skipped fault.List
-	for i := range nodes {
-		if n := &nodes[i]; networks < len(all) && n.Status.Version != "" && n.Status.SiteFormat < site.FormatPrograms {
-			wrong.Add(fault.Hint(fault.New(fault.Failed, "%s cannot ban user agents: its version of iwx is too old", n.Name), "iwx-node upgrade %s", n.Name))
-		}
-	}
 	protected, now, who := known.Protected(), b.Now(), b.Operator()
 	for i, ban := range all {
 		if ban.Since, ban.Who, ban.Reason = now, who, reason; lasts > 0 {
@@ -135,16 +126,10 @@ func (b *Balancing) AwaitBans(ctx context.Context, limit time.Duration) error {
 	if err != nil {
 		return err
 	}
-	registrations, err := b.Store.Registrations(ctx)
-	var wrong fault.List
 	for i := range nodes {
-		old := slices.ContainsFunc(registrations, func(r cluster.Registration) bool { return r.ID == nodes[i].ID && !r.SelfTests })
 		if nodes[i].QueueState() == cluster.StateUnreachable {
 			b.Warnf("%s is unreachable, and gets the change when it is back", nodes[i].Name)
-		} else if old {
-			wrong.Add(fault.Hint(fmt.Errorf("%s does not block anyone: its version of iwx is too old", nodes[i].Name), "iwx-node upgrade %s", nodes[i].Name))
 		}
 	}
-	wrong.Add(err)
-	return fault.WithCode(wrong.Join(), fault.Unhealthy)
+	return nil
 }

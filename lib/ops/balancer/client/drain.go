@@ -154,7 +154,7 @@ func (d Drain) Wait(ctx context.Context, b *Balancing, limit time.Duration) erro
 		return fault.Hint(d.stillServes(last), "iwx-lb status\nto end the drain: iwx-lb undrain %s", d.Node)
 	case last.Uncounted:
 		return fault.Hint(fault.New(fault.Failed, "%s %s; it stays drained", d.Node, uncounted),
-			"check that it is reachable and runs iwx 0.2 or later: iwx-node show %s", d.Node)
+			"check that it is reachable: iwx-node show %s", d.Node)
 	case last.Unasked != nil: // This is no error: a script may well have loaded a new export before it waits.
 		b.Warnf("%s is idle, but may get new connections: no balancer checks its health endpoint for %s", d.Node, human.JoinAtMost(last.Unasked, 5))
 		b.Hint("unless you have done so, load a new export into the balancer: iwx-lb export")

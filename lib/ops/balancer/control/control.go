@@ -112,7 +112,7 @@ func SendPulse(ctx context.Context, dir string, p Pulse) (out map[string]string,
 	if err == nil {
 		body, err = ask(ctx, dir, http.MethodPost, pathPulse, body)
 	}
-	if err == nil && len(body) > 0 { // A daemon of an earlier version sends nothing.
+	if err == nil && len(body) > 0 {
 		err = json.Unmarshal(body, &out)
 	}
 	return out, fault.Wrap(err, "notify iwx-lb daemon")

@@ -4,7 +4,6 @@ package engines
 import (
 	"cmp"
 	"context"
-	"errors"
 	"os/exec"
 	"slices"
 	"time"
@@ -178,10 +177,7 @@ func prepareHAProxy(ctx context.Context, s *local.Server, setup *lb.Setup) (canS
 		}
 	}
 	standby, err := s.Store.Standby(ctx)
-	undiverted := errors.New("the standby has an earlier version of iwx; upgrade it, and run this again") // it would reject the setting
-	if facts, _ := s.Store.Facts(ctx, standby.Node); standby.Node == "" || facts.Network != nil {
-		undiverted = haproxy.New(s.Paths).Divert(ctx)
-	}
+	undiverted := haproxy.New(s.Paths).Divert(ctx)
 	if undiverted != nil {
 		s.Warnf("haproxy cannot share its ports with other programs: %s", fault.Message(undiverted))
 	}

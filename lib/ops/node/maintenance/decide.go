@@ -59,8 +59,6 @@ func decideShutdown(f shutdownFacts) (action shutdownAction, reason string) {
 func whyNotReady(standby *nodestatus.Row, drained bool) string {
 	status := &standby.Status
 	switch {
-	case isTooOld(status):
-		return "has an earlier version of iwx"
 	case status.Reboot != nil && status.Reboot.Stopping:
 		return "is shutting down too"
 	case drained:
@@ -75,11 +73,6 @@ func whyNotReady(standby *nodestatus.Row, drained bool) string {
 		return "has not reported its copies yet"
 	}
 	return ""
-}
-
-// isTooOld reports whether a node that has reported cannot take over from a manager that shuts down.
-func isTooOld(status *cluster.Status) bool {
-	return status.Version != "" && (status.Reboot == nil || !status.Reboot.Shutdowns)
 }
 
 func preventsHandover(c condition.Condition) bool {

@@ -12,7 +12,7 @@ import (
 func readyStandby() *nodestatus.Row {
 	row := &nodestatus.Row{Conditions: []condition.Condition{{Kind: condition.KindQueue, State: cluster.StateCurrent}}}
 	row.Name = "web1"
-	row.Status = cluster.Status{Version: "0.2.3037", Reboot: &cluster.RebootStatus{Shutdowns: true}, Mirror: &cluster.MirrorStatus{}}
+	row.Status = cluster.Status{Version: "0.2.3037", Reboot: &cluster.RebootStatus{}, Mirror: &cluster.MirrorStatus{}}
 	return row
 }
 
@@ -40,9 +40,6 @@ func TestDecideShutdown(t *testing.T) {
 			goDown, "iwx-node upgrade is running, and continues after the boot"},
 		{"an earlier run has stopped", plan(Plan{Servers: servers, Successor: "web1", Error: "failed"}), switchOver, ""},
 		{"a UPS", func(f *shutdownFacts) { f.Standby.Status.Reboot.Stopping = true }, goDown, "the standby web1 is shutting down too"},
-		{"the last release", func(f *shutdownFacts) { f.Standby.Status.Reboot.Shutdowns = false },
-			goDown, "the standby web1 has an earlier version of iwx"},
-		{"version 0.1", func(f *shutdownFacts) { f.Standby.Status.Reboot = nil }, goDown, "the standby web1 has an earlier version of iwx"},
 		{"no report", func(f *shutdownFacts) { f.Standby.Status = cluster.Status{} }, goDown, "the standby web1 has not reported its copies yet"},
 		{"drained", func(f *shutdownFacts) { f.Drained = true }, goDown, "the standby web1 is drained"},
 		{"off", with(condition.Condition{Kind: condition.KindQueue, State: cluster.StateUnreachable}),

@@ -175,7 +175,7 @@ func (v *view) canSwitch() error {
 		return fault.Hint(fault.New(fault.Failed, "the manager %s has no standby, so its reboot would take the cluster down", v.Identity.Name),
 			"iwx-node edit NAME --standby\nor name only nodes: iwx-node reboot NAME")
 	case n.Status.Reboot == nil:
-		return tooOld(n.Name)
+		return notReported(n.Name)
 	}
 	for _, d := range v.Setup.Drains {
 		if (d.Server == n.ID || d.Server == lb.ManagerID) && d.Who != lb.RebootDrainer {

@@ -163,7 +163,7 @@ func Prepare(ctx context.Context, s *local.Server, o Options) (p *Plan, lines []
 		case name == "", len(o.Names) > 0 && !slices.Contains(o.Names, name):
 			continue
 		case node != nil && node.Status.Reboot == nil && !o.Upgrade:
-			return nil, nil, cmp.Or(v.healthy(name), tooOld(name))
+			return nil, nil, cmp.Or(v.healthy(name), notReported(name))
 		case o.IfNeeded && !needsReboot(statuses(s, v.nodes)[name]):
 			continue
 		case node == nil && o.Upgrade && v.standby == "":
@@ -204,8 +204,8 @@ func checkIdle(s *local.Server) error {
 	return nil
 }
 
-func tooOld(name string) error {
-	return fault.Hint(fault.New(fault.Failed, "%s has an earlier version of iwx", name), "upgrade it first; see iwx-upgrade(7)")
+func notReported(name string) error {
+	return fault.Hint(fault.New(fault.Failed, "%s has not reported yet", name), "iwx-node show %s", name)
 }
 
 func errNoSystemd() error {

@@ -155,9 +155,6 @@ func ShutdownConditions(ctx context.Context, s *local.Server, config *conf.Confi
 		c.Severity, c.Detail, c.Hint = condition.Warning, guard.Problem, guard.Hint
 	case standby == nil:
 		c.Advice, c.Detail = true, "there is no standby"
-	case isTooOld(&standby.Status):
-		c.Severity, c.Detail = condition.Warning, "the standby "+standby.Name+" has an earlier version of iwx"
-		c.Hint = "iwx-node upgrade " + standby.Name
 	default:
 		return nil, nil
 	}

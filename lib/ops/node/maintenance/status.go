@@ -97,7 +97,7 @@ func needed(root string) bool {
 	})
 }
 
-// statuses returns the report of each server by its name. That of a node with an earlier version is nil.
+// statuses returns the report of each server by its name. That of a node that has not reported is nil.
 func statuses(s *local.Server, nodes []nodestatus.Row) map[string]*cluster.RebootStatus {
 	all := map[string]*cluster.RebootStatus{s.Identity.Name: Report(s.Paths)}
 	for i := range nodes {

@@ -17,9 +17,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
-	"iwx/lib/sys/packages"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
@@ -102,7 +100,7 @@ func (r *runner) stage(ctx context.Context, v *view, name string, o order) (res 
 	log := "journalctl -u iwx-reboot"
 	if node := v.node(name); node == nil {
 		out, err = r.stageHere(ctx, text)
-	} else if err = r.teach(ctx, node); err == nil {
+	} else {
 		var a *state.Attempt
 		if a, err = r.replay(ctx, node, text, "iwx-node", "upgrade", "--stage"); err == nil {
 			out, log = a.Stdout.Head, fmt.Sprintf("iwx-queue show %d", a.Seq)
@@ -137,24 +135,6 @@ func (r *runner) stageHere(ctx context.Context, input []byte) ([]byte, error) {
 		return nil, fault.Hint(fmt.Errorf("%s: %w", r.Step, err), "journalctl -u iwx-reboot")
 	}
 	return out, nil
-}
-
-// teach upgrades iwx on a node whose version cannot carry out an order.
-func (r *runner) teach(ctx context.Context, node *nodestatus.Row) error {
-	if s := node.Status.Reboot; s != nil && s.Upgrades {
-		return nil
-	}
-	if r.Sandboxed() { // The script would act on the real machine.
-		return errNoSystemd()
-	}
-	script := "{ " + packages.Manager{Family: host.FamilyOf(r.Root)}.UpgradeScript("iwx") + "; } >&2 && iwx-node --help | grep -qw upgrade || echo failed"
-	a, err := r.replay(ctx, node, nil, "sh", "-c", script)
-	if err != nil || a.Stdout.Size == 0 {
-		return err
-	}
-	lines := strings.Split(strings.TrimSpace(a.Stderr.String()), "\n")
-	return fault.Hint(fault.New(fault.Failed, "%s did not get this version of iwx: %s", node.Name, lines[len(lines)-1]),
-		"for the full output: iwx-queue show %d\nsee iwx-upgrade(7)", a.Seq)
 }
 
 // replay runs a command on a node, and returns its attempt. The entry has no time limit, which would kill dpkg halfway.

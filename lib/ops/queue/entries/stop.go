@@ -52,9 +52,6 @@ func stopEntry(ctx context.Context, server *local.Server, name Name, nodes []clu
 		return err
 	}
 	nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool { return !isAt(&n, r.Seq) })
-	// Earlier versions of iwx do not know the stop order.
-	ids := lists.Map(lists.Filter(nodes, func(n cluster.Node) bool { return n.Status.Stops }), NodeID)
-	tooOld := lists.Filter(nodes, func(n cluster.Node) bool { return !n.Status.Stops })
 	if len(nodes) == 0 {
 		where := "any node"
 		if len(selection.Include) > 0 {
@@ -62,20 +59,12 @@ func stopEntry(ctx context.Context, server *local.Server, name Name, nodes []clu
 		}
 		return fault.Hint(fault.New(fault.Failed, "entry %d is not running on %s", r.Seq, where), "iwx-queue show %d", r.Seq)
 	}
-	if len(ids) > 0 {
-		if err := server.Store.Stop(ctx, ids, r.Seq, server.Operator()); err != nil {
-			return err
-		}
-		server.Poke()
-		if err := waitStopped(ctx, server, ids, r.Seq); err != nil {
-			return err
-		}
+	ids := lists.Map(nodes, NodeID)
+	if err := server.Store.Stop(ctx, ids, r.Seq, server.Operator()); err != nil {
+		return err
 	}
-	if len(tooOld) == 0 {
-		return nil
-	}
-	return fault.Hint(fault.New(fault.Failed, "entry %d keeps running on %s: its version of iwx cannot stop commands", r.Seq, NameList(tooOld)),
-		"upgrade iwx on %s", NameList(tooOld))
+	server.Poke()
+	return waitStopped(ctx, server, ids, r.Seq)
 }
 
 // isAt reports whether the node runs the entry, or halts at it.

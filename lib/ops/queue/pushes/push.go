@@ -90,11 +90,6 @@ func Read(ctx context.Context, server *local.Server, o Options) (*Draft, error) 
 		Items: files.Items, Check: o.Check, Reload: o.Reload, IfChanged: o.IfChanged, Exact: o.Delete || o.Follow,
 		Flags: o.flags(),
 	}
-	if push.Exact {
-		if err := needUndo(ctx, batch, "delete files or replace links"); err != nil {
-			return nil, err
-		}
-	}
 	draft := &Draft{Batch: batch, Push: push, options: o, files: files, readAt: head.Seq}
 	batch.Append = draft.appendIfNewest
 	return draft, nil

@@ -62,9 +62,6 @@ func RehearseUndo(ctx context.Context, server *local.Server, name entries.Name, 
 			return nil, err
 		}
 	}
-	if err := needUndo(ctx, b, "undo a push"); err != nil {
-		return nil, err
-	}
 	repeats, last, err := laterPushes(ctx, b, undo.Undoes, push)
 	if err != nil {
 		return nil, err
@@ -209,16 +206,4 @@ func laterPushes(ctx context.Context, b *entries.Batch, op queue.OpID, push *que
 		return nil, 0, fault.Hint(fault.New(fault.Failed, "cannot undo entry %d: entry %d has pushed some of its files since", op.Seq, e.Seq), "%s", hint)
 	}
 	return repeats, last, err
-}
-
-// needUndo fails if one of the nodes is too old for deleting pushes and for undo.
-func needUndo(ctx context.Context, b *entries.Batch, what string) error {
-	nodes, err := b.Server.Store.Statuses(ctx)
-	old := lists.Filter(nodes, func(n cluster.Node) bool {
-		return n.Status.Version != "" && !n.Status.Undoes && b.Targets.Include(n.ID, n.Start, entries.Unnumbered)
-	})
-	if old == nil {
-		return err
-	}
-	return fault.Hint(fault.New(fault.Failed, "the version of iwx on %s cannot %s", entries.NameList(old), what), "upgrade it first: iwx-node upgrade %s", old[0].Name)
 }

@@ -3,7 +3,6 @@ package cascade
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -54,10 +53,6 @@ func AwaitApplication(ctx context.Context, server *local.Server, s *site.Site, t
 		}
 		if state.Warning != "" {
 			server.Warnf("%s %s", program, state.Warning)
-			break
-		}
-		if state.Status >= http.StatusInternalServerError { // Earlier versions send no warning.
-			server.Warnf("%s answers GET / with status %d, as its previous release did", program, state.Status)
 			break
 		}
 	}

@@ -37,7 +37,6 @@ type Watcher struct {
 	inspector *Inspector
 	wake      wait.Signal
 	asked     atomic.Uint64 // the number of the last request
-	orderV01  atomic.Uint64
 	report    atomic.Pointer[site.Report]
 	cache     atomic.Value // site.CacheCounts
 	failures  int          // the number of checks in a row that have failed
@@ -64,10 +63,9 @@ func (w *Watcher) Request(_ context.Context, number uint64) bool {
 	return false
 }
 
-// Extend adds the report to the node's status. An empty report, before the first check, shows that
-// this node can check its sites.
+// Extend adds the report to the node's status. It is empty before the first check.
 func (w *Watcher) Extend(s *cluster.Status) {
-	s.Sites, s.SiteFormat = w.report.Load(), site.Format
+	s.Sites = w.report.Load()
 	s.Cache, _ = w.cache.Load().(site.CacheCounts)
 }
 

@@ -37,19 +37,7 @@ type needs struct {
 	own      string               // a site with --htaccess own, "" for none
 	isolated bool                 // one of those runs its Apache
 	cached   string               // a site with a page cache, "" for none
-	shield   string               // a site that needs site.FormatShield, "" for none
 	limited  string               // a site with limits, "" for none
-	programs string               // a site with programs, "" for none
-	shared   string               // a site that shares its user, "" for none
-	sized    string               // a site that sizes its PHP, "" for none
-	extended string               // a site with PHP settings that need site.FormatPrograms, "" for none
-	wild     string               // a site with a wildcard as alias, "" for none
-
-	crontab   string // a site with its own crontab, "" for none
-	localhost string // a site that reaches database.server as localhost, "" for none
-	names     string // a site that needs site.FormatNames, "" for none
-
-	applications string // a site that needs site.FormatApplications, "" for none
 }
 
 // askLimit is how long a change waits for nodes to report what they have.
@@ -83,42 +71,10 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 		if spec.InForce.OfProcesses() != (site.Limits{}) && !spec.Suspended {
 			need.limited = spec.Domain
 		}
-		if len(spec.Programs) > 0 && !spec.Suspended {
-			need.programs = spec.Domain
-		}
-		if spec.NeedsFormatApplications() {
-			need.applications = spec.Domain
-		}
-		if spec.Additional || len(specs) == 2 && specs[0].UID == specs[1].UID { // or a site is renamed
-			need.shared = spec.Domain
-		}
 		if spec.UsesVarnish() && (spec.Cache > 0 || spec.Shield) { // The status reports a node that cannot limit logins.
 			need.cached = spec.Domain
 		}
-		if spec.UsesVarnish() && (spec.Shield || slices.ContainsFunc(spec.CacheKeep, func(rule string) bool { return rule != site.IgnoreConsent })) {
-			need.shield = spec.Domain
-		}
-		if spec.SizesPHP() {
-			need.sized = spec.Domain
-		}
-		if spec.ExtendsPHP() {
-			need.extended = spec.Domain
-		}
-		if spec.OwnCrontab != "" && !spec.Suspended {
-			need.crontab = spec.Domain
-		}
-		if spec.UsesLocalhost() && server.Config.Database.Server != "" {
-			need.localhost = spec.Domain
-		}
-		long := func(name string) bool { return len(name) > site.ShortDatabaseName }
-		if len(site.OldHomePaths(spec.OldHome)) > 1 || slices.ContainsFunc(spec.DatabaseNames(), long) ||
-			slices.ContainsFunc(spec.DatabaseUsers, func(u site.DatabaseUser) bool { return long(u.Name) }) {
-			need.names = spec.Domain
-		}
 		need.sftp = need.sftp || len(spec.Keys) > 0 || spec.Password != ""
-		if !spec.Suspended && slices.ContainsFunc(spec.Aliases, func(name string) bool { return strings.HasPrefix(name, site.Wildcard) }) {
-			need.wild = spec.Domain
-		}
 		if web == nil {
 			continue
 		}
@@ -151,38 +107,11 @@ func (need *needs) lacksVarnish(server string) error {
 		"iwx-cluster-setup enable cache\nor do without it: --cache none")
 }
 
-// checkOwn fails if a node cannot run a site's own Apache, cache its pages, size its PHP or have sites that share a user, by its last report.
+// checkOwn fails if a node cannot run a site's own Apache or cache its pages, by its last report.
 func (need *needs) checkOwn(n *cluster.Node) error {
-	const install, upgrade = "install this version on %s", "iwx-node upgrade %s"
-	predates := func(format int) bool { return n.Status.Version != "" && n.Status.SiteFormat < format }
-	tooOld := func(domain, lack, hint string) error {
-		err := fault.New(fault.Failed, "site %s on %s: its version of iwx %s", domain, n.Name, lack)
-		return fault.Hint(err, hint, n.Name)
-	}
 	switch {
-	case need.shared != "" && predates(site.FormatShared):
-		return tooOld(need.shared, "does not support several sites per user", install)
-	case need.crontab != "" && predates(site.FormatPrograms):
-		return tooOld(need.crontab, "does not support a crontab per site", install)
-	case need.names != "" && predates(site.FormatNames):
-		return tooOld(need.names, "supports neither long database names nor an old home in /chroot", install)
-	case need.sized != "" && predates(site.FormatSizes):
-		return tooOld(need.sized, "does not support pm and opcache settings", install)
-	case need.extended != "" && predates(site.FormatPrograms):
-		return tooOld(need.extended, "does not support these PHP settings", upgrade)
-	case need.programs != "" && predates(site.FormatPrograms):
-		return tooOld(need.programs, "does not support web applications and workers", upgrade)
-	case need.applications != "" && predates(site.FormatApplications):
-		return tooOld(need.applications, "does not support these settings of a program", upgrade)
-	case need.cached != "" && n.Status.SiteFormat > 0 && n.Status.SiteFormat < site.FormatCache:
-		return tooOld(need.cached, "does not support --cache", install)
-	case need.shield != "" && n.Status.SiteFormat > 0 && n.Status.SiteFormat < site.FormatShield:
-		return tooOld(need.shield, "supports neither --shield nor --cache-keep", install)
 	case need.cached != "" && n.Status.Sites != nil && n.Status.Sites.NoVarnish:
 		return need.lacksVarnish(n.Name)
-	case need.own == "":
-	case predates(site.FormatUnits):
-		return tooOld(need.own, "does not support --htaccess own", install)
 	case need.isolated && n.Status.Sites != nil && n.Status.Sites.NoOwnApache != "":
 		what, remedy, _ := strings.Cut(n.Status.Sites.NoOwnApache, "; ")
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: %s", need.own, n.Name, what), "on %s: %s", n.Name, remedy)
@@ -197,19 +126,18 @@ func (need *needs) unenforced(s *local.Server, nodes []cluster.Node) []string {
 		names = append(names, s.Identity.Name)
 	}
 	for i := range nodes {
-		if status := &nodes[i].Status; status.Sites != nil && (status.Sites.NoLimits || status.SiteFormat < site.FormatUnits) {
+		if report := nodes[i].Status.Sites; report != nil && report.NoLimits {
 			names = append(names, nodes[i].Name)
 		}
 	}
 	if need.limited == "" || names == nil {
 		return nil
 	}
-	return []string{fmt.Sprintf("the limits of %s have no effect on %s: they need systemd and this version of iwx", need.limited, human.JoinAtMost(names, 5))}
+	return []string{fmt.Sprintf("the limits of %s have no effect on %s: they need systemd", need.limited, human.JoinAtMost(names, 5))}
 }
 
 // check compares the needs with the manager and with the reports of the nodes. It fails if a server lacks PHP
-// or a module of the web server, or its iwx is too old for wildcards. It returns warnings for missing BIND or
-// SFTP.
+// or a module of the web server. It returns warnings for missing BIND or SFTP.
 func (need *needs) check(ctx context.Context, s *local.Server) (warnings []string, err error) {
 	var wrong fault.List
 	// add records what a server lacks: PHP as an error, the rest as warnings.
@@ -236,16 +164,15 @@ func (need *needs) check(ctx context.Context, s *local.Server) (warnings []strin
 	if err != nil {
 		return nil, err
 	}
-	warnings = slices.Concat(warnings, need.unenforced(s, nodes), need.withoutAccess(nodes))
+	warnings = append(warnings, need.unenforced(s, nodes)...)
 	for i := range nodes {
 		if n := &nodes[i]; n.QueueState() == cluster.StateUnreachable {
-			wrong.Add(need.checkWildcards(n))
 			wrong.Add(need.checkOwn(n))
 		}
 	}
 	nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool {
 		modules, parts := need.lacks(&n)
-		return n.QueueState() == cluster.StateUnreachable || need.checkWildcards(&n) == nil && need.checkOwn(&n) == nil && (n.Status.Sites == nil ||
+		return n.QueueState() == cluster.StateUnreachable || need.checkOwn(&n) == nil && (n.Status.Sites == nil ||
 			modules == nil && parts == nil && len(need.relevant(n.Status.Sites.MissingPrerequisites)) == 0)
 	})
 	if len(nodes) == 0 {
@@ -256,7 +183,6 @@ func (need *needs) check(ctx context.Context, s *local.Server) (warnings []strin
 		return nil, err
 	}
 	for _, a := range answers {
-		wrong.Add(need.checkWildcards(a.Node))
 		wrong.Add(need.checkOwn(a.Node))
 		modules, parts := need.lacks(a.Node)
 		if modules != nil {
@@ -265,11 +191,6 @@ func (need *needs) check(ctx context.Context, s *local.Server) (warnings []strin
 		}
 		for _, part := range parts {
 			err := phpfpm.Missing(part)
-			if phpfpm.Has(a.Node.Status.Sites.PHP, part) {
-				err = fault.Hint(fault.New(fault.Failed, "%w, and iwx on this node is too old to fall back to a newer PHP version", err), "upgrade iwx")
-			} else if isOld(a.Node) && strings.Contains(part, "-") {
-				err = fault.Hint(fault.New(fault.Failed, "its version of iwx does not report whether the PHP session extension is installed"), "upgrade iwx")
-			}
 			wrong.Add(fault.Hint(fault.New(fault.Failed, "site %s on %s: %w", need.fpm[part].Domain, a.Server, err), "on %s: %s", a.Server, fault.HintOf(err)))
 		}
 		if a.Node.Status.Sites != nil {
@@ -279,21 +200,10 @@ func (need *needs) check(ctx context.Context, s *local.Server) (warnings []strin
 	return warnings, wrong.Join()
 }
 
-// isOld reports whether a node is of a version that did not report site.Format.
-func isOld(n *cluster.Node) bool { return n.Status.Version != "" && n.Status.SiteFormat == 0 }
-
 // hasPHP reports whether a node can run sites that need a part of PHP-FPM.
 func hasPHP(n *cluster.Node, part string) bool {
 	has := n.Status.Sites.PHP
-	return slices.Contains(has, part) || n.Status.SiteFormat >= site.FormatNewerPHP && phpfpm.Has(has, part)
-}
-
-// checkWildcards fails if a node would halt at the change, since its version rejects wildcards.
-func (need *needs) checkWildcards(n *cluster.Node) error {
-	if need.wild == "" || !isOld(n) {
-		return nil
-	}
-	return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support wildcards", need.wild, n.Name), "upgrade iwx on %s", n.Name)
+	return slices.Contains(has, part) || phpfpm.Has(has, part)
 }
 
 // lacks returns the modules of the web server and the parts of PHP-FPM that a node lacks. It leaves out

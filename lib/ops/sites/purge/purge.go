@@ -7,7 +7,6 @@ package purge
 
 import (
 	"context"
-	"errors"
 	"io"
 	"log/slog"
 	"maps"
@@ -220,9 +219,7 @@ func (p *Relay) call(ctx context.Context, n cluster.Registration) error {
 		defer p.mu.Unlock()
 		p.of(n.ID).open = open
 	}
-	if setOpen(false); !n.SelfTests { // The same version has brought both.
-		return errors.ErrUnsupported
-	}
+	setOpen(false)
 	conn, err := channel.Dial(ctx, p.Server.Run, &cluster.Node{ID: n.ID}, Service)
 	if err != nil {
 		return err

@@ -110,9 +110,6 @@ func (t *Turns) unreported() *cluster.ReloadRequest {
 	return t.ended
 }
 
-// noTurns is the answer of a manager of an earlier version, which does not know cluster.PathReload.
-const noTurns = cluster.RefusedMalformed
-
 // Take asks the manager for this server's turn to reload, and returns whether the reload has to wait. With
 // req.Done it reports the end of the turn instead, and keeps the report for another try if that fails. It
 // implements AskTurn.
@@ -122,7 +119,7 @@ func (t *Turns) Take(ctx context.Context, req cluster.ReloadRequest) state.Reloa
 	switch {
 	case req.Done:
 		t.has, t.ended = false, nil
-		if _, err := t.Ask(ctx, &req); err != nil && cluster.ReasonOf(err) != noTurns {
+		if _, err := t.Ask(ctx, &req); err != nil {
 			t.ended = &req
 		}
 		return state.NoWait
@@ -135,11 +132,10 @@ func (t *Turns) Take(ctx context.Context, req cluster.ReloadRequest) state.Reloa
 	return verdict
 }
 
-// waits turns the manager's answer, or err, into whether the reload has to wait. If the manager's version has
-// no turns, it does not. If the manager does not answer, it waits for one to two minutes, by a hash of node,
-// so that the nodes do not reload together.
+// waits turns the manager's answer, or err, into whether the reload has to wait. If the manager does not answer,
+// it waits for one to two minutes, by a hash of node, so that the nodes do not reload together.
 func (t *Turns) waits(answer *cluster.ReloadAnswer, err error, now time.Time, node string) state.ReloadWait {
-	if err != nil && cluster.ReasonOf(err) != noTurns {
+	if err != nil {
 		if t.silent.IsZero() {
 			t.silent = now
 		}
@@ -153,7 +149,7 @@ func (t *Turns) waits(answer *cluster.ReloadAnswer, err error, now time.Time, no
 	}
 	t.silent = time.Time{}
 	switch {
-	case err != nil || answer.Begin:
+	case answer.Begin:
 		return state.NoWait
 	case answer.Stopped:
 		return state.WaitStopped

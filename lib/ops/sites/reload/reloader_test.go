@@ -11,7 +11,7 @@ import (
 )
 
 // TestTurnWithoutAnswer: a node waits for the manager's permission to reload. It reloads by itself if the
-// manager does not answer for some time, or has a version without turns.
+// manager does not answer for some time.
 func TestTurnWithoutAnswer(t *testing.T) {
 	away := errors.New("no answer")
 	begin := time.Unix(1000, 0)
@@ -30,7 +30,7 @@ func TestTurnWithoutAnswer(t *testing.T) {
 		{cluster.ReloadAnswer{}, away, time.Hour + 2*time.Minute, state.NoWait},
 		{cluster.ReloadAnswer{}, nil, 2 * time.Hour, state.WaitTurn},
 		{cluster.ReloadAnswer{}, away, 3 * time.Hour, state.WaitTurn},
-		{cluster.ReloadAnswer{}, cluster.Refuse(cluster.RefusedMalformed, "", "there is nothing"), 3 * time.Hour, state.NoWait},
+		{cluster.ReloadAnswer{Begin: true}, nil, 3 * time.Hour, state.NoWait},
 		{cluster.ReloadAnswer{}, cluster.Refuse(cluster.RefusedFailed, "", "the state is locked"), 4 * time.Hour, state.WaitTurn},
 	} {
 		if got := turns.waits(&step.answer, step.err, begin.Add(step.after), "node"); got != step.want {
@@ -39,8 +39,7 @@ func TestTurnWithoutAnswer(t *testing.T) {
 	}
 }
 
-// TestEndReported: the end of a turn is reported until a manager has it, but only once to a manager
-// with a version without turns.
+// TestEndReported: the end of a turn is reported until a manager has it.
 func TestEndReported(t *testing.T) {
 	for _, c := range []struct {
 		err   error
@@ -49,7 +48,6 @@ func TestEndReported(t *testing.T) {
 		{nil, false},
 		{errors.New("no answer"), true},
 		{cluster.Refuse(cluster.RefusedFailed, "", "the state is locked"), true},
-		{cluster.Refuse(cluster.RefusedMalformed, "", "there is nothing"), false},
 	} {
 		var turns Turns
 		turns.Ask = func(context.Context, *cluster.ReloadRequest) (*cluster.ReloadAnswer, error) { return nil, c.err }

@@ -125,15 +125,11 @@ func Pool(ctx context.Context, server *local.Server, web *vhost.Server, s *site.
 	if s.PHP == "" || web == nil {
 		return "", nil
 	}
-	group, _, err := web.Group()
-	if err != nil {
-		return "", err
-	}
 	redis, err := Redis(ctx, server)
 	if err != nil {
 		return "", err
 	}
-	return phpfpm.Pool{Site: s, WebServer: group, PHP: server.Config.PHP, Redis: redis}.Render(server.Root)
+	return phpfpm.Pool{Site: s, PHP: server.Config.PHP, Redis: redis}.Render(server.Root)
 }
 
 // Redis returns the Redis that keeps the sessions of sites, nil for none.

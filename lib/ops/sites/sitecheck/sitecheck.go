@@ -166,8 +166,8 @@ func Ask(ctx context.Context, server *local.Server, targets *Servers, timeout ti
 	return list, nil
 }
 
-// judge returns the answer for a node from its last report. It sets ServerCondition if the node is unreachable, too
-// old, has not answered, is behind in the queue, or has other sites than the manager.
+// judge returns the answer for a node from its last report. It sets ServerCondition if the node is unreachable,
+// has not answered, is behind in the queue, or has other sites than the manager.
 func (s *survey) judge(n *cluster.Node) Answer {
 	a := Answer{Server: n.Name, Node: n}
 	setWhole := func(state string, severity condition.Severity, hint, detail string, args ...any) {
@@ -180,8 +180,8 @@ func (s *survey) judge(n *cluster.Node) Answer {
 			a.ServerCondition.Detail = "it has not responded for " + human.Duration(silent)
 		}
 	case r == nil:
-		setWhole("needs upgrade", condition.Unknown, "install this version of iwx on {nodes}", "its version of iwx, %s, cannot check sites", n.Status.Version)
-	case r.Seen < s.number:
+		setWhole("unknown", condition.Unknown, "iwx-node status", "it has not reported yet")
+	case await.Reporting(n, s.number):
 		setWhole("unknown", condition.Unknown, "iwx-site check --timeout 1m", "it did not respond within %s", human.Duration(s.timeout))
 	default:
 		a.Report = r

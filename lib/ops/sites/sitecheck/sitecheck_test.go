@@ -53,7 +53,7 @@ func TestJudge(t *testing.T) {
 		{"could not look", node("current", report(func(r *site.Report) { r.Fail(errTest); r.Done = 0 })), w, "unknown", "no", false},
 		{"has not answered", node("current", report(func(r *site.Report) { r.Seen = 2 })), w, "unknown", "it did not respond within 10s", true},
 		{"has just begun", node("current", &site.Report{}), w, "unknown", "it did not respond within 10s", true},
-		{"of an older version", node("current", nil), w, "needs upgrade", "its version of iwx, 0.9, cannot check sites", false},
+		{"has never reported", node("current", nil), w, "unknown", "it has not reported yet", false},
 		{"unreachable", silent, w, "unreachable", "it has not responded for 1m", false},
 	} {
 		a := tt.survey.judge(&tt.node)

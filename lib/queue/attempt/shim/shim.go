@@ -3,12 +3,9 @@
 // implements iwx-attempt, which runs one command and saves its result, whatever happens to the
 // daemon.
 //
-// Starting the shim takes longer than a short command, so with ServeFlag it runs one attempt after another: see next.
+// Starting the shim takes longer than a short command, so it runs one attempt after another: see next.
 // The daemon passes it each attempt's file, open and locked. The lock lasts exactly as long as the shim works on the
 // attempt: the descriptor is closed in the command, and nobody else keeps one.
-//
-// A daemon of version 0.1, which keeps running while its package is upgraded, names the first attempt on the command
-// line instead: see lock.
 //
 // What the command writes comes through two pipes, whose other ends only the shim
 // has, and goes to two files: see output.
@@ -65,17 +62,15 @@ type attempt struct {
 	gaveUp bool // on processes of the command that cannot be signalled
 }
 
-// Main runs the attempt that the command line of this process names: the
-// program, the attempt's directory and, if the parent holds the lock, the number
-// of the descriptor. It returns the exit code of the process, and blocks until
-// the command and all that it left behind have ended, and the parent has no further attempt.
+// Main runs the attempts that the parent passes on; see ServeFlag. It returns the exit code of the process, and blocks
+// until the last command and all that it left behind have ended, and the parent has no further attempt.
 func Main(now func() time.Time) int {
 	args, err := process.Args()
 	if err != nil {
 		return complain(exitBroken, err)
 	}
-	if len(args) < 2 || len(args) > 3 {
-		return complain(exitUsage, errors.New("usage: iwx-attempt DIRECTORY [LOCKED-DESCRIPTOR]"))
+	if len(args) < 2 || len(args) > 3 || args[1] != ServeFlag {
+		return complain(exitUsage, errors.New("usage: iwx-attempt --serve [DIRECTORY]"))
 	}
 	if err := resetSignals(args); err != nil {
 		return complain(exitBroken, err)
@@ -92,20 +87,14 @@ func Main(now func() time.Time) int {
 	if err != nil {
 		return complain(exitBroken, err)
 	}
-	dir, files := args[1], []int{-1}
-	if dir != ServeFlag {
-		files[0], err = lock(dir, args[2:])
-	} else if len(args) == 3 {
-		err = connect(args[2])
-	}
-	if err != nil {
-		return complain(exitBroken, err)
+	if len(args) == 3 {
+		if err := connect(args[2]); err != nil {
+			return complain(exitBroken, err)
+		}
 	}
 	// Keep descriptors that the parent has leaked from the command. Older kernels lack this call.
 	unix.CloseRange(3, ^uint(0)>>1, unix.CLOSE_RANGE_CLOEXEC)
-	if dir == ServeFlag {
-		dir, files = next()
-	}
+	dir, files := next()
 	for count := 1; files != nil; dir, files = next() {
 		if count++; count%100 == 0 {
 			runtime.GC() // A unit turns the collector off.
