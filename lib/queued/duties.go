@@ -14,6 +14,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/balancer"
+	"iwx/lib/ops/conversions"
 	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/mail/mailnode"
 	"iwx/lib/ops/node/maintenance"
@@ -191,7 +192,8 @@ func (n *nodeDaemon) duties() []daemon.Member {
 // commonDuties returns what every server runs.
 func (d *daemonBase) commonDuties() []daemon.Member {
 	s, log := d.Server, d.log
-	units, pipes := &upkeep.UnitWatcher{Server: s, Log: log}, &upkeep.PipeWatcher{Root: s.Root, Now: s.Now, Log: log}
+	units, pipes := &upkeep.UnitWatcher{Server: s}, &upkeep.PipeWatcher{Root: s.Root, Now: s.Now, Log: log}
+	convert := &conversions.Runner{Server: s, Log: log}
 	list := []daemon.Member{
 		d.watchdog.Member(),
 		duty("state", func(ctx context.Context) error { return s.KeepState(ctx, log, s.Now, local.Rescue) }),
@@ -202,6 +204,7 @@ func (d *daemonBase) commonDuties() []daemon.Member {
 		duty("reloads", d.reloader.Run),
 		d.periodic("old processes", d.reloader.KnowsWebServer, daemon.Every(time.Second).OnError(10*time.Second), d.reloader.EndOld, "cannot end old web server processes"),
 		d.periodic("units", d.hasSites, eachSecond, units.Check, "cannot run the PHP of sites"),
+		d.periodic("conversions", d.hasSites, daemon.Every(5*time.Second), convert.Run, "cannot convert what an earlier release has stored"),
 		duty("shutdown guard", d.guard.Run),
 		d.while("purges", d.hasSites, d.purges.Listen),
 		d.periodic("pipes", d.hasSites, daemon.Every(time.Second), pipes.Check, "cannot unblock web server workers"),

@@ -65,6 +65,8 @@ func layers() [][]string {
 		{"lib/ops/takeover/handover", "lib/ops/takeover/mirror", "lib/ops/takeover/sentry"},
 		// keeping sites running
 		{"lib/ops/sites/upkeep", "lib/ops/sites/purge"},
+		// converting what earlier releases have stored
+		{"lib/ops/conversions"},
 		// checking mail
 		{"lib/ops/mail/mailnode", "lib/ops/mail/maildns", "lib/ops/mail/mailcheck"},
 		// the archive of an account

@@ -13,45 +13,21 @@ import (
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/panics"
-	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
 
 // UnitWatcher keeps the sites' PHP running in the cases that systemd does not cover.
 type UnitWatcher struct {
 	Server *local.Server
-	Log    *slog.Logger
-
-	round     int
-	refreshed bool
 }
 
-// Check starts iwx-sited on a server without systemd. Every fifth call also moves sites whose shared PHP-FPM was
-// removed, and brings the units up to date after an upgrade.
+// Check starts iwx-sited on a server without systemd.
 func (w *UnitWatcher) Check(ctx context.Context) error {
-	if units := unit.On(w.Server.Root, nil); !units.HasSystemd() && units.WhyStopped() != "" {
-		if err := units.StartDaemon(ctx); err != nil {
-			return err
-		}
-	}
-	if w.round++; w.round%5 != 1 {
+	units := unit.On(w.Server.Root, nil)
+	if units.HasSystemd() || units.WhyStopped() == "" {
 		return nil
 	}
-	sites, err := rescueSharedPools(ctx, w.Server)
-	if sites > 0 {
-		w.Log.Info("switched sites whose PHP version was removed to a newer version", "sites", sites)
-	}
-	if !w.refreshed {
-		n, failed := refreshUnits(ctx, w.Server)
-		if n > 0 && failed == nil && unit.On(w.Server.Root, nil).HasSystemd() { // An upgrade leaves the old page cache running.
-			failed = systemd.Do(ctx, "try-restart", unit.CacheUnit)
-		}
-		if !w.Server.Sandboxed() {
-			failed = errors.Join(failed, vhost.UpgradeMountUnits(ctx))
-		}
-		w.refreshed, err = failed == nil, errors.Join(err, failed)
-	}
-	return err
+	return units.StartDaemon(ctx)
 }
 
 // PipeWatcher frees the workers of Apache that hang on a named pipe. A request for a pipe in a site blocks a worker for

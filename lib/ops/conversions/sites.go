@@ -1,4 +1,4 @@
-package upkeep
+package conversions
 
 import (
 	"context"
@@ -16,6 +16,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/lists"
+	"iwx/lib/sys/systemd"
 )
 
 // rescueSharedPools runs the sites whose shared PHP-FPM was removed, as by an upgrade of the distribution, in masters
@@ -86,5 +87,16 @@ func refreshUnits(ctx context.Context, server *local.Server) (refreshed int, err
 		}
 		err = errors.Join(err, failed)
 	}
+	if err == nil && len(here) > 0 && units.HasSystemd() { // An upgrade leaves the old page cache running.
+		err = systemd.Do(ctx, "try-restart", unit.CacheUnit)
+	}
 	return len(here), err
+}
+
+// refreshMountUnits rewrites the mount units of the machine itself. It does not count them.
+func refreshMountUnits(ctx context.Context, server *local.Server) (int, error) {
+	if server.Sandboxed() {
+		return 0, nil
+	}
+	return 0, vhost.UpgradeMountUnits(ctx)
 }
