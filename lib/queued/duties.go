@@ -92,6 +92,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 	readiness := &balancer.Readiness{Server: s, Log: log, Keeper: m.keeper, Mounts: m.mounts.Health}
 	stopped := &balancer.Stopped{Server: s, Cluster: known, Switching: switching}
 	findWAL := func(ctx context.Context) error { return sitehost.FindWAL(ctx, s) }
+	closeHomes := func(ctx context.Context) error { return sitehost.CloseHomes(ctx, s) }
 	askParents := func(ctx context.Context) error { return dnsops.AskParents(ctx, s) }
 	endLockGrace := func(context.Context) error {
 		if !m.exportsShares() {
@@ -121,6 +122,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 		duty("certificates", m.renewer.Run),
 		m.periodic("DS records", always, daemon.About(time.Hour), askParents, "cannot look up DS records"),
 		duty("site cleanup", m.renewer.Tidy),
+		m.periodic("homes", m.hasSites, daemon.About(time.Hour).OnError(time.Minute), closeHomes, "cannot restrict the users' directories"),
 		m.periodic("SQLite", m.hasSites, daemon.About(time.Hour), findWAL, "cannot search the sites for SQLite databases"),
 		m.periodic("traffic", always, daemon.About(trafficEvery), m.traffic.Count, "cannot count site requests"),
 		duty("disk usage", (&disk.Meter{Server: s, Log: log, Promoting: handover.Promoting}).Run),

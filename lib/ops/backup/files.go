@@ -12,6 +12,7 @@ import (
 
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/ownership"
+	"iwx/lib/ops/sites/sitehost"
 	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
@@ -118,8 +119,25 @@ func (r *Recovery) freeName(s *site.Site, prefix string, at time.Time) string {
 
 // putBack moves a staged file or directory to a new place in the directory of a site, and gives it to the site's user.
 func (r *Recovery) putBack(from string, s *site.Site, place string) error {
+	if place == "." { // The snapshot may be from a time or a file system without access control lists.
+		if err := r.closeHome(from); err != nil {
+			return err
+		}
+	}
 	first, last := r.Config.Site.UIDs()
 	return r.homes.PutBack(r.ctx, from, s, place, site.UIDs{First: first, Last: last})
+}
+
+// closeHome keeps other users out of the staged directory of a site.
+func (r *Recovery) closeHome(staged string) error {
+	homes, err := sitehost.Homes(r.Server)
+	if err != nil {
+		return err
+	}
+	if err := homes.Close(staged); !errors.Is(err, account.ErrNoACL) { // The status reports that.
+		return err
+	}
+	return nil
 }
 
 // absolute returns the path that --to names.

@@ -55,6 +55,7 @@ func (r *inspection) managerChecks() []check {
 		r.ask(sitehost.CronConditions),
 		r.ask(sitehost.HeldJobConditions),
 		r.ask(sitehost.WALConditions),
+		r.ask(sitehost.OpenHomeConditions),
 		r.reportNetwork,
 		infallible(r.reportClientAddresses),
 		r.reportFailover,

@@ -198,7 +198,7 @@ func TestHome(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for name, want := range map[string]string{all: "40711 0:0", s.Dir: "40751 0:20000", s.Home: "40700 20000:20000", s.Root: "42750 20000:33", s.Home + "/public_html": "120777 20000:20000"} {
+	for name, want := range map[string]string{all: "40711 0:0", s.Dir: "40750 0:20000", s.Home: "40700 20000:20000", s.Root: "42750 20000:33", s.Home + "/public_html": "120777 20000:20000"} {
 		if got := statOf(t, filepath.Join(h.Root, name)); got != want {
 			t.Errorf("%s: %s, want %s", name, got, want)
 		}

@@ -72,7 +72,7 @@ func TestConvert(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for name, want := range map[string]string{"": "40751 0:20000", "public_html": "42750 20000:33", "home": "40710 20000:33", "private": "120777 20000:20000"} {
+	for name, want := range map[string]string{"": "40750 0:20000", "public_html": "42750 20000:33", "home": "40710 20000:33", "private": "120777 20000:20000"} {
 		if got := statOf(t, filepath.Join(dir, name)); got != want {
 			t.Errorf("%s: %s, want %s", name, got, want)
 		}

@@ -21,12 +21,13 @@ import (
 )
 
 // The modes of a site's directories. The site's own directory belongs to root, so that the user
-// cannot replace what it contains, and everybody can pass through it. The web server's group
+// cannot replace what it contains; gate.go says who can enter it. The web server's group
 // reads the document root, and the files there, which inherit the group.
 const (
 	parentMode = 0o711
 	dirMode    = 0o711
 	listedMode = 0o751 // with the user's group, so that SFTP clients can browse it
+	closedMode = 0o750
 	homeMode   = 0o700
 	rootMode   = 0o750 | unix.S_ISGID
 )
@@ -77,7 +78,7 @@ func (h Homes) Make(_ context.Context, s *site.Site) error {
 		if err := h.moveToHome(dir, s, withRootsFiles); err != nil {
 			return err
 		}
-		for _, acl := range []string{"system.posix_acl_access", "system.posix_acl_default"} {
+		for _, acl := range []string{posixAttribute, "system.posix_acl_default"} {
 			if err := unix.Fremovexattr(int(dir.Fd()), acl); err != nil && !errors.Is(err, unix.ENODATA) && !errors.Is(err, unix.EOPNOTSUPP) {
 				return &fs.PathError{Op: "remove " + acl, Path: dir.Name(), Err: err}
 			}
@@ -107,7 +108,13 @@ func (h Homes) Make(_ context.Context, s *site.Site) error {
 			return err
 		}
 	}
-	return setModeAndOwner(dir, 0, int(s.UID), listedMode)
+	if err := dir.Chown(0, int(s.UID)); err != nil {
+		return err
+	}
+	if err := h.close(dir); !errors.Is(err, ErrNoACL) { // The status reports that.
+		return err
+	}
+	return nil
 }
 
 // makePHP makes the directories that PHP writes to, below the site's directory siteDir. Their parent is

@@ -72,7 +72,11 @@ func (c *caches) make(site *unit.Site, settings string) (string, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
-	return dir, cmp.Or(os.Chmod(cache, 0o711), os.Lchown(dir, int(site.UID), int(site.UID)), unix.Utimes(dir, nil), unix.Utimes(cache, nil))
+	// Compiled scripts contain passwords. The user can change the mode of dir, so its parent keeps others out.
+	if err := os.Lchown(cache, -1, int(site.UID)); err != nil {
+		return "", err
+	}
+	return dir, cmp.Or(os.Chmod(cache, 0o710), os.Lchown(dir, int(site.UID), int(site.UID)), unix.Utimes(dir, nil), unix.Utimes(cache, nil))
 }
 
 // changed notes that a site's PHP has run until now.

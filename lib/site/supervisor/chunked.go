@@ -54,7 +54,7 @@ func (s *Supervisor) listenChunked(svc *service, inherited map[string]*os.File) 
 		return nil
 	}
 	php := s.SiteSocket(svc.Name)
-	socket, err := reuseOrBind(php+unit.ChunkedSuffix, svc.Client, inherited)
+	socket, err := reuseOrBind(php+unit.ChunkedSuffix, svc.access(), inherited)
 	if err != nil {
 		return err
 	}

@@ -170,7 +170,7 @@ func resolve(of *unit.Site, relative, what string) (path string, err error) {
 		return "", nil
 	}
 	err = sandbox.OnOwnThread(func() error {
-		_ = unix.Setfsuid(int(of.UID)) // root cannot enter the site on an NFS share
+		becomeUser(of) // root cannot enter the site on an NFS share
 		dir := of.Dir
 		for name := range strings.SplitSeq(relative, "/") {
 			// Opening a directory makes NFS check its cached entries, see nfs(5).

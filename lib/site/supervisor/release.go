@@ -48,11 +48,16 @@ func restartStamp(of *unit.Site, dir string) (stamp string) {
 	return stamp
 }
 
+// becomeUser gives this thread the file permissions of a site's user. The user's directory admits it by its group.
+func becomeUser(of *unit.Site) {
+	_ = unix.Setfsgid(int(of.UID)) // Neither call reports errors.
+	_ = unix.Setfsuid(int(of.UID))
+}
+
 // asUser calls use with the permissions of a site's user, and with a directory that no path can lead out of.
 func asUser(of *unit.Site, dir string, use func(root *os.Root) error) error {
 	return sandbox.OnOwnThread(func() error {
-		_ = unix.Setfsgid(int(of.UID)) // Neither call reports errors.
-		_ = unix.Setfsuid(int(of.UID))
+		becomeUser(of)
 		root, err := os.OpenRoot(dir + "/.") // The suffix keeps a pipe with that name from being opened.
 		if err != nil {
 			return err

@@ -24,7 +24,7 @@ func (s *Supervisor) retirePHP(svc *service, r *run) bool {
 		return false
 	}
 	path, master := s.SiteSocket(svc.Name), r.process.Pid
-	socket, err := bind(path, svc.Client, 0o600)
+	socket, err := bind(path, svc.access())
 	if err != nil {
 		return false
 	}

@@ -27,9 +27,42 @@ import (
 // crashed daemon without a gap. The kernel goes on showing the first path.
 const unpublished = "~"
 
-// bind returns a blocking socket that listens at path, and to which only the user uid can connect, or with
-// mode 0666 everybody.
-func bind(path string, uid uint32, mode fs.FileMode) (*os.File, error) {
+// access says who can connect to a socket.
+type access struct {
+	uid, gid int // gid is -1 if the group does not matter
+	mode     fs.FileMode
+}
+
+// access returns that of the service's sockets. The site's user never owns one: it could change the mode, and so let
+// other customers run its PHP.
+func (svc *service) access() access {
+	if svc.Client != 0 && svc.Client == svc.site.UID {
+		return access{uid: 0, gid: int(svc.Client), mode: 0o660}
+	}
+	return access{uid: int(svc.Client), gid: -1, mode: 0o600}
+}
+
+func (a access) apply(path string) error {
+	if err := os.Chown(path, a.uid, a.gid); err != nil {
+		return err
+	}
+	return os.Chmod(path, a.mode)
+}
+
+// fits reports whether the socket at path is for the same user, either as its owner or by its group.
+func (a access) fits(path string) bool {
+	var stat unix.Stat_t
+	if unix.Lstat(path, &stat) != nil {
+		return false
+	}
+	if a.gid == -1 {
+		return int(stat.Uid) == a.uid
+	}
+	return int(stat.Uid) == a.gid || int(stat.Gid) == a.gid
+}
+
+// bind returns a blocking socket that listens at path.
+func bind(path string, clients access) (*os.File, error) {
 	const backlog = 4096
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -38,7 +71,7 @@ func bind(path string, uid uint32, mode fs.FileMode) (*os.File, error) {
 	socket, first := os.NewFile(uintptr(fd), path), path+unpublished
 	_ = os.Remove(first) // left by a crash
 	if err = unix.Bind(fd, &unix.SockaddrUnix{Name: first}); err == nil {
-		err = errors.Join(os.Chown(first, int(uid), -1), os.Chmod(first, mode))
+		err = clients.apply(first)
 	}
 	if err == nil {
 		err = errors.Join(unix.Listen(fd, backlog), os.Rename(first, path))
@@ -52,7 +85,7 @@ func bind(path string, uid uint32, mode fs.FileMode) (*os.File, error) {
 
 // newListener is bind for a socket that this process serves itself.
 func newListener(path string, uid uint32, mode fs.FileMode) (net.Listener, error) {
-	socket, err := bind(path, uid, mode)
+	socket, err := bind(path, access{uid: int(uid), gid: -1, mode: mode})
 	if err != nil {
 		return nil, err
 	}
@@ -60,13 +93,14 @@ func newListener(path string, uid uint32, mode fs.FileMode) (net.Listener, error
 	return net.FileListener(socket)
 }
 
-func ownedBy(info fs.FileInfo, uid uint32) bool { return info.Sys().(*syscall.Stat_t).Uid == uid }
-
-// reuseOrBind takes the socket at path from inherited if it still belongs to the user uid, and otherwise binds a new one.
-func reuseOrBind(path string, uid uint32, inherited map[string]*os.File) (*os.File, error) {
+// reuseOrBind takes the socket at path from inherited if it is still for the same user, and otherwise binds a new one.
+func reuseOrBind(path string, clients access, inherited map[string]*os.File) (*os.File, error) {
 	socket := inherited[path]
-	if info, err := os.Lstat(path); socket == nil || err != nil || !ownedBy(info, uid) {
-		return bind(path, uid, 0o600)
+	if socket == nil || !clients.fits(path) {
+		return bind(path, clients)
+	}
+	if err := clients.apply(path); err != nil {
+		return nil, err
 	}
 	delete(inherited, path)
 	return socket, nil
@@ -74,7 +108,7 @@ func reuseOrBind(path string, uid uint32, inherited map[string]*os.File) (*os.Fi
 
 // listen gives a service its socket, an inherited one if possible, and waits for a request there.
 func (s *Supervisor) listen(svc *service, inherited map[string]*os.File) error {
-	socket, err := reuseOrBind(s.SiteSocket(svc.Name), svc.Client, inherited)
+	socket, err := reuseOrBind(s.SiteSocket(svc.Name), svc.access(), inherited)
 	if err != nil {
 		return err
 	}

@@ -172,7 +172,7 @@ func (s *Supervisor) load(domain string, inherited map[string]*os.File) (renewed
 			svc.run.displaced = true
 		}
 		changed := svc.update(site, want)
-		if info, err := os.Lstat(s.SiteSocket(want.Name)); err != nil || !ownedBy(info, want.Client) {
+		if !svc.access().fits(s.SiteSocket(want.Name)) {
 			changed = true
 			if err := s.listen(svc, nil); err != nil {
 				return renewed, err

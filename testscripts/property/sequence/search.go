@@ -149,10 +149,14 @@ func (r *run) opens(login databaseLogin) []string {
 	return r.opened[login]
 }
 
-// searchFiles returns the secrets in each account's directory and mailboxes, and in all other files that its user can read.
+// searchFiles returns the secrets in each account's directory and mailboxes, and in all other files that its user can read
+// once every customer has loosened every mode that they can.
 func (r *run) searchFiles() []sighting {
 	root := os.Getenv("IWX_ROOT")
-	found := r.grep(root+"/etc", root+"/var", root+"/run", root+"/spool", root+"/srv/iwx/", root+mailserver.Mailboxes)
+	dirs := []string{root + "/etc", root + "/var", root + "/run", root + "/spool", root + "/srv/iwx/", root + mailserver.Mailboxes}
+	found := r.grep(dirs...)
+	restoreModes := loosenModes(dirs)
+	defer restoreModes()
 	var sightings []sighting
 	add := func(where fact, secrets []*secret) {
 		for _, s := range secrets {

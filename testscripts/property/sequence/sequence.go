@@ -6,7 +6,8 @@
 //   - every active site serves a page that writes to its databases, and suspensions are in force;
 //   - whatever was lost was named by the command, and that includes each of the administrator's DNS records;
 //   - no customer has a secret of another, can read it or can log in with it, unless a command has named it. Each
-//     account has one in every place of places.go, and handover.go says what the commands name;
+//     account has one in every place of places.go, and handover.go says what the commands name. That holds while each
+//     customer has given everybody all rights to whatever they own;
 //   - no customer is signed for the domain of another, and the queued mail of a suspended or deleted one is held.
 //
 // With -roles, every third step is a switchover, a failover or the replacement of a node; see roles.go.
