@@ -262,6 +262,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		c.addWeb(&profile)
 		c.addLocalhost(&profile)
 		c.addPasswords(&profile)
+		c.addHiddenProcesses(&profile)
 		// Some nodes alert the administrators when the manager is silent.
 		var alerts []string
 		if slices.Contains(reporters, n.ID) {
@@ -359,6 +360,7 @@ func (c *Cluster) Manager() (converge.Document, error) {
 	c.addWeb(&profile)
 	c.addLocalhost(&profile)
 	c.addPasswords(&profile)
+	c.addHiddenProcesses(&profile)
 	c.addMail(&profile, nil, nil)
 	c.addClientAddresses(&profile, lb.ManagerID, c.Identity.Address)
 	c.addDefaultHost(&profile, c.Identity.Address)

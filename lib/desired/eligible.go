@@ -80,7 +80,8 @@ func Eligible(items []converge.Item, status *converge.Status, mounts []converge.
 func matters(kind string) bool {
 	switch kind {
 	case statebackup.CopyKind, dnsitem.Kind, storage.KindExport, siteitem.KindClientAddress, mailitem.Kind, siteitem.KindHostKeys, siteitem.KindPasswords,
-		siteitem.KindSelfTest, relay.Kind, firewall.Kind, alert.Kind, standby.Kind, failover.Kind, failover.KindCorosync:
+		siteitem.KindSelfTest, relay.Kind, firewall.Kind, alert.Kind, standby.Kind, failover.Kind, failover.KindCorosync,
+		siteitem.KindHiddenProcesses:
 		return false
 	}
 	return true

@@ -23,6 +23,13 @@ func (c *Cluster) addPasswords(profile *items) {
 	}
 }
 
+// addHiddenProcesses hides the customers' processes from each other, if the settings ask for that.
+func (c *Cluster) addHiddenProcesses(profile *items) {
+	if c.Sites && c.Config.Site.HideProcesses && !c.Sandboxed {
+		profile.add(converge.Item{Kind: siteitem.KindHiddenProcesses, Name: "sites"}, nil)
+	}
+}
+
 // WebSpec is the content of the item of cluster.KindWeb.
 type WebSpec struct {
 	Interval time.Duration `json:"interval"` // site.reload_interval, in nanoseconds

@@ -86,7 +86,8 @@ func Lasting(ctx context.Context, s *local.Server) ([]converge.Item, error) {
 	if err != nil {
 		return nil, err
 	}
-	kinds := []string{firewall.Kind, relay.Kind, cluster.KindWeb, siteitem.KindClientAddress, siteitem.KindLocalhost, siteitem.KindPasswords}
+	kinds := []string{firewall.Kind, relay.Kind, cluster.KindWeb, siteitem.KindClientAddress, siteitem.KindLocalhost, siteitem.KindPasswords,
+		siteitem.KindHiddenProcesses}
 	return lists.Filter(saved.Begun, func(item converge.Item) bool { return slices.Contains(kinds, item.Kind) }), nil
 }
 

@@ -24,6 +24,9 @@ const (
 	// KindPasswords lets the users of sites log in with their passwords. It has no spec.
 	KindPasswords = "sftp-passwords"
 
+	// KindHiddenProcesses hides each user's processes from the others. It has no spec.
+	KindHiddenProcesses = "hidden-processes"
+
 	// KindLocalhost forwards the sites' connections for localhost to the database server. Its spec is HOST:PORT.
 	KindLocalhost = "localhost"
 )

@@ -155,6 +155,8 @@ type Site struct {
 
 	SFTPPasswords bool `toml:"sftp_passwords" scope:"cluster" default:"false" doc:"Let site users log in with the password that iwx-site password has set. This adds two lines to /etc/pam.d/sshd on every server. See iwx-site-files(7)."`
 
+	HideProcesses bool `toml:"hide_processes" scope:"cluster" default:"false" doc:"Once there are sites, let only root see other users' processes, whose arguments can contain passwords. A new cluster sets this to true. See iwx-limits(7)."`
+
 	Memory              string `toml:"memory" scope:"cluster" default:"" rule:"size" doc:"Default memory limit of a site on each server, such as 1G. Empty means no limit. Run iwx-site template apply after a change. See iwx-limits(7)."`
 	CPUPercent          int    `toml:"cpu_percent" scope:"cluster" default:"0" min:"0" max:"1000000" doc:"Default CPU limit of a site on each server, in percent of one processor. 0 means no limit. Run iwx-site template apply after a change."`
 	Tasks               int    `toml:"tasks" scope:"cluster" default:"0" min:"0" max:"1000000" doc:"Default limit on a site's processes and threads on each server. 0 means no limit. Run iwx-site template apply after a change."`

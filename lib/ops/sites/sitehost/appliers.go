@@ -13,6 +13,7 @@ import (
 	"iwx/lib/lb/relay/relayhost"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/reload"
+	"iwx/lib/site/hidepid"
 	"iwx/lib/site/localhost"
 	"iwx/lib/site/realip"
 	"iwx/lib/site/sftp"
@@ -36,7 +37,8 @@ func Appliers(s *local.Server, now func() time.Time, turn reload.AskTurn) []desi
 		return list
 	}
 	hostKeys := desired.Applier{Kind: siteitem.KindHostKeys, Applier: sftp.Applier{Run: s.Run}, Limit: desired.UnitsLimit}
-	return append(list, hostKeys)
+	processes := desired.Applier{Kind: siteitem.KindHiddenProcesses, Applier: hidepid.Applier{}}
+	return append(list, hostKeys, processes)
 }
 
 // prepareRelay gives the kernel the rules for the relay, if the server's profile has one.
