@@ -7,10 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"unicode"
-	"unicode/utf8"
-
-	"golang.org/x/text/encoding/charmap"
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -138,32 +134,6 @@ func Read(src Source) (*File, error) {
 // isCloudflareExport reports whether a text has what only the exports of Cloudflare have.
 func isCloudflareExport(text []byte) bool {
 	return slices.ContainsFunc([]string{".ns.cloudflare.com", "; cf_tags=", ";; Domain: "}, func(mark string) bool { return bytes.Contains(text, []byte(mark)) })
-}
-
-// toUTF8 converts text to UTF-8, reading invalid bytes as Windows-1252. example is a word with non-ASCII
-// characters from the first converted line, for a message; it is "" if there is none.
-func toUTF8(text []byte) (out []byte, example string) {
-	if utf8.Valid(text) {
-		return bytes.ReplaceAll(text, []byte("\ufeff"), nil), "" // byte order marks of joined files
-	}
-	firstConverted := 0
-	out = make([]byte, 0, len(text)*2)
-	for len(text) > 0 {
-		r, size := utf8.DecodeRune(text)
-		if r == utf8.RuneError && size == 1 {
-			if r = charmap.Windows1252.DecodeByte(text[0]); firstConverted == 0 {
-				firstConverted = len(out)
-			}
-		}
-		out, text = utf8.AppendRune(out, r), text[size:]
-	}
-	line, _, _ := bytes.Cut(out[bytes.LastIndexByte(out[:firstConverted], '\n')+1:], []byte("\n"))
-	for word := range bytes.FieldsFuncSeq(line, func(r rune) bool { return unicode.IsSpace(r) || r == '"' }) {
-		if len(word) > utf8.RuneCount(word) {
-			return out, fmt.Sprintf("%.60s", word)
-		}
-	}
-	return out, "" // only no-break spaces
 }
 
 // hintZone returns the hint "--zone NAME" for a zone file whose zone is unknown. It guesses NAME from the

@@ -79,7 +79,7 @@ func TestMeant(t *testing.T) {
 	long := "v=DKIM1; k=rsa; p=" + strings.Repeat("A", 390)
 	for text, want := range map[string]string{
 		"bücher CNAME www\nx MX 10 Bücher.example.":              "xn--bcher-kva CNAME www.example.org.; x MX 10 xn--bcher-kva.example.",
-		"b\xfccher SRV 0 5 1 b\xfccher\nt TXT \"\xfc\"":          `xn--bcher-kva SRV 0 5 1 xn--bcher-kva.example.org.; t TXT "\195\188"`,
+		"bücher SRV 0 5 1 bücher ; \xfc\nt TXT \"ü\"":            `xn--bcher-kva SRV 0 5 1 xn--bcher-kva.example.org.; t TXT "\195\188"`,
 		"$ORIGIN münchen.example.org.\n@ NS ns.münchen.example.": "xn--mnchen-3ya NS ns.xn--mnchen-3ya.example.",
 		`Büro\ 1._ipp._tcp SRV 0 0 631 a.example.`:               `b\195\188ro\0321._ipp._tcp SRV 0 0 631 a.example.`,
 		"@ TXT v=spf1 mx  -all ; ours":                           `@ TXT "v=spf1 mx -all"`,

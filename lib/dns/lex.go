@@ -24,6 +24,16 @@ type word struct {
 	glued  bool // no blank stands before it: key="value" is two words
 }
 
+// checkEncoding fails if a word is not UTF-8. Comments may have any encoding.
+func (e *zoneLine) checkEncoding() error {
+	for _, w := range e.words {
+		if !utf8.ValidString(w.text) {
+			return fault.Hint(fault.Errorf("%.60q is not UTF-8", w.text), "convert the file, for example: iconv -f WINDOWS-1252 -t UTF-8")
+		}
+	}
+	return nil
+}
+
 // rawText returns words as a zone file has them.
 func rawText(words []word) string {
 	var b strings.Builder

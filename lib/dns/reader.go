@@ -1,9 +1,9 @@
 package dns
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
-	"fmt"
 	"math"
 	"strconv"
 	"strings"
@@ -54,10 +54,8 @@ type zoneReader struct {
 // readFile reads the records of a zone file into r. name is that of the file, for messages. It collects
 // errors in r.faults, and stops after maxErrors.
 func (r *zoneReader) readFile(name string, text []byte) {
-	text, example := toUTF8(text)
-	if example != "" {
-		r.notes = append(r.notes, fmt.Sprintf("%s is not UTF-8 and was read as Windows-1252: %s; if that is wrong, convert it first: iconv -t UTF-8 -f ENCODING", name, example))
-	}
+	text = bytes.ReplaceAll(text, []byte("\ufeff"), nil) // Joined files have byte order marks in the middle.
+
 	// Refuse a file that is too long before its records are read, which takes much longer.
 	l := lexer{text: text, line: 1}
 	for n := 0; ; n++ {
@@ -78,6 +76,9 @@ func (r *zoneReader) readFile(name string, text []byte) {
 			return
 		}
 		place := name + ":" + strconv.Itoa(e.line)
+		if err == nil {
+			err = e.checkEncoding()
+		}
 		if err == nil {
 			err = r.readLine(e, place)
 		}

@@ -3,14 +3,13 @@
 // read therefore runs in its own goroutine, which is abandoned when the context ends:
 // ^C and SIGTERM work during any read.
 //
-// Text converts text as the editors and mail programs of all systems write it. Number, Size and
-// Duration read values as people type them, and UndoTypography a command line.
+// Text decodes a file as the editors of Unix and Windows save it. Number, Size and Duration read values as
+// people type them, and CheckTyped finds the characters of a command line that a shell would misread.
 package input
 
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -18,11 +17,11 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"sync"
 	"syscall"
-	"unicode/utf16"
-	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // Wait runs read and returns its result. If ctx ends first, Wait returns ctx's error at
@@ -158,72 +157,11 @@ func ReadSettings(ctx context.Context, name string, limit int) ([]byte, error) {
 	return ReadFile(ctx, name, limit)
 }
 
-// Text converts text to UTF-8 with Unix newlines: it removes byte order marks, converts
-// UTF-16, and replaces the line endings of Windows and of old Macs by newlines. It recognizes UTF-16 by its
-// mark, or by the zero bytes of Western text. Other bytes that are not UTF-8 stay as
-// they are, except for the no-break space of Latin-1.
+// Text returns the content of a text file as UTF-8 with Unix newlines. A byte order mark selects the encoding; without
+// one, the bytes stay as they are.
 func Text(data []byte) []byte {
-	if order := utf16Order(data); order != nil {
-		var units []uint16
-		for unit := range slices.Chunk(data, 2) {
-			if len(unit) == 1 { // the text is cut off within a character
-				units = append(units, utf8.RuneError)
-			} else {
-				units = append(units, order.Uint16(unit))
-			}
-		}
-		data = []byte(string(utf16.Decode(units)))
-	}
-	data = bytes.TrimPrefix(data, []byte("\xef\xbb\xbf")) // a byte order mark, in UTF-8
-	if bytes.IndexByte(data, 0xa0) >= 0 && !utf8.Valid(data) {
-		data = latinSpaces(data)
-	}
-	if !bytes.Contains(data, []byte("\n")) {
-		return bytes.ReplaceAll(data, []byte("\r"), []byte("\n")) // of an old Mac
-	}
-	return bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n"))
-}
-
-// latinSpaces replaces the no-break spaces of Latin-1 by those of UTF-8.
-func latinSpaces(data []byte) (out []byte) {
-	for len(data) > 0 {
-		r, size := utf8.DecodeRune(data)
-		if r == utf8.RuneError && data[0] == 0xa0 {
-			out = append(out, "\u00a0"...)
-		} else {
-			out = append(out, data[:size]...)
-		}
-		data = data[size:]
-	}
-	return out
-}
-
-// utf16Order returns the byte order of UTF-16, or nil if data is not UTF-16. Without a
-// byte order mark, UTF-16 is text in which almost every other byte is zero.
-func utf16Order(data []byte) binary.ByteOrder {
-	switch {
-	case bytes.HasPrefix(data, []byte{0xff, 0xfe}):
-		return binary.LittleEndian
-	case bytes.HasPrefix(data, []byte{0xfe, 0xff}):
-		return binary.BigEndian
-	}
-	head := data[:min(len(data), 256)&^1]
-	var zeros [2]int // at even and at odd places
-	for i, c := range head {
-		if c == 0 {
-			zeros[i%2]++
-		}
-	}
-	half := len(head) / 2
-	switch {
-	case half < 4:
-		return nil
-	case zeros[0] == 0 && zeros[1] > half*3/4:
-		return binary.LittleEndian
-	case zeros[1] == 0 && zeros[0] > half*3/4:
-		return binary.BigEndian
-	}
-	return nil
+	text, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), data) // It replaces invalid UTF-16, and never fails.
+	return bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
 }
 
 // Pattern returns a function that compiles text when it is first called. Compiled in

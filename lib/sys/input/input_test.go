@@ -175,13 +175,9 @@ func TestText(t *testing.T) {
 		"UTF-16BE, mark":    {wide("\ufeff"+text, false), text},
 		"UTF-16LE, Windows": {wide("\ufeffa\r\nb\r\n", true), "a\nb\n"},
 		"UTF-16LE, cut off": {wide("\ufeffab", true) + "c", "ab\ufffd"},
-		"UTF-16LE":          {wide("touch x\n", true), "touch x\n"},
-		"UTF-16BE":          {wide("touch x\n", false), "touch x\n"},
 		"Windows":           {"a\r\nb\r\n", "a\nb\n"},
 		"a lone return":     {"a\rb\n", "a\rb\n"},
-		"Mac":               {"a\rb\r", "a\nb\n"},
 		"no UTF-8":          {"a\xff\xfeb", "a\xff\xfeb"},
-		"Latin-1":           {"a\xa0\xe0\u00a0", "a\u00a0\xe0\u00a0"},
 		"NUL":               {"echo a\x00b\n", "echo a\x00b\n"},
 	} {
 		if got := string(Text([]byte(c.in))); got != c.want {
