@@ -299,8 +299,9 @@ func (t Tool) parseFailed(c *Context, err error) error {
 	err = usageError(t, node, err)
 	// A flag copied from a web page may begin with a typographic dash.
 	for _, arg := range c.Args {
-		if typed, dash := input.UndoTypography(arg); dash != 0 && strings.HasPrefix(typed, "-") {
-			return fault.Hint(fault.New(fault.Usage, "%s starts with %#U instead of a hyphen; was it copied from a web page?", arg, dash), "use %s", typed)
+		if dash := input.LeadingDash(arg); dash != 0 {
+			err := fault.New(fault.Usage, "%s starts with %#U instead of a hyphen; was it copied from a web page?", arg, dash)
+			return fault.Hint(err, "retype it with - or --")
 		}
 	}
 

@@ -39,7 +39,7 @@ func TestNumbers(t *testing.T) {
 		"--wait 0":                        "0 0 0 map[]\n",
 		"--free":                          `numbers: --free: missing value`,
 		"--weight a=0x5":                  `numbers: --weight: "0x5" is not a whole number`,
-		"–free 5":                         "numbers: –free starts with U+2013 '–' instead of a hyphen; was it copied from a web page?\nhint: use --free\n",
+		"–free 5":                         "numbers: –free starts with U+2013 '–' instead of a hyphen; was it copied from a web page?\nhint: retype it with - or --\n",
 	} {
 		var out strings.Builder
 		tool := Tool{Name: "numbers", Summary: "a tool with numbers", Grammar: func() any { return &numbersTool{} }}

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/queue/filelint"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/input"
 )
 
 // Finding is something about a command that would probably go wrong when every
@@ -304,7 +305,7 @@ func lintTypography(s *simple) (detail, remedy string) {
 		case strings.ContainsAny(arg, " \t\n"):
 		case strings.ContainsFunc(arg, unicode.IsSpace):
 			what = "contains a Unicode space that the shell does not treat as a separator"
-		case strings.ContainsRune("‐‑‒–—―−", first) && len(arg) > size:
+		case input.LeadingDash(arg) != 0 && len(arg) > size:
 			what = "starts with a typographic dash instead of a hyphen"
 		case strings.ContainsRune("“”„‟«»‘‚‛", first), strings.ContainsRune("“”‟«»‘‛", last):
 			what = "contains typographic quotation marks, which the shell does not remove"

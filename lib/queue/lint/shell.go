@@ -50,7 +50,7 @@ func CheckWords(argv []string, asTyped bool, installed func(string) bool) error 
 	}
 	argv = Argv(argv, installed)
 	first, line := argv[0], strings.Join(argv, " ")
-	typed, dash := input.UndoTypography(first)
+	dash := input.LeadingDash(first)
 	switch {
 	case isAssignment(first):
 		if len(argv) == 1 {
@@ -61,8 +61,8 @@ func CheckWords(argv []string, asTyped bool, installed func(string) bool) error 
 	case unprintable(first) >= 0 && !installed(first):
 		return fault.Hint(fault.New(fault.Usage, "invalid program name %q: it contains the invisible character %U", first, unprintable(first)),
 			"it was probably pasted from a document: retype the command")
-	case dash != 0 && strings.HasPrefix(typed, "-") && !installed(first):
-		return fault.Hint(fault.New(fault.Usage, "invalid program name %q: it starts with %#U, probably pasted from a web page", first, dash), "flags must start with a hyphen: %s", typed)
+	case dash != 0 && !installed(first):
+		return fault.Hint(fault.New(fault.Usage, "invalid program name %q: it starts with %#U, probably pasted from a web page", first, dash), "retype it with - or --")
 	case strings.ContainsAny(first[len(first)-1:], "#$%") && (strings.Contains(first, "@") || prompt().MatchString(first)) && !installed(first):
 		return fault.Hint(fault.New(fault.Usage, "%q is a shell prompt, not a program", first), "omit it: iwx-queue add -- %s", queue.Join(argv[1:]))
 	case isBuiltin(first, installed):

@@ -12,11 +12,11 @@ import (
 // TestCheck: jobs that cron(8) accepts and that never work are refused, with the line that is right.
 func TestCheck(t *testing.T) {
 	testenv.Need(t, "bash")
-	const page = ", probably pasted from a web page or document: quote it, or use "
+	const page = ", probably pasted from a web page or document: retype it, or quote it"
 	for line, want := range map[string]string{
-		"*/15 * * * * env –q –O – https://example.org/": "it contains U+2013 '–'" + page + "*/15 * * * * env -q -O - https://example.org/",
-		"0 3 * * * ls\u00a0-l":                          "it contains U+00A0" + page + "0 3 * * * ls -l",
-		"@daily echo “x y”":                             "it contains U+201C '“'" + page + `@daily echo "x y"`,
+		"*/15 * * * * env –q –O – https://example.org/": "it contains U+2013 '–'" + page,
+		"0 3 * * * ls\u00a0-l":                          "it contains U+00A0" + page,
+		"@daily echo “x y”":                             "it contains U+201C '“'" + page,
 		"*/5 * * * * root ls public_html":               "root is a user name (as in /etc/crontab), not a program; jobs always run as the site's user, so write */5 * * * * ls public_html",
 		"@daily u12_3  /bin/ls -l":                      "u12_3 is a user name (as in /etc/crontab), not a program; jobs always run as the site's user, so write @daily /bin/ls -l",
 		"SHELL=/usr/local/cpanel/bin/jailshell":         "/usr/local/cpanel/bin/jailshell is not a shell on this server: write SHELL=/bin/sh, or remove the line",

@@ -62,7 +62,7 @@ func TestErrorsNameTheirLine(t *testing.T) {
 		"@reboot x":                              "@reboot is not one of @hourly, @daily, @weekly, @monthly or @yearly",
 		"* * * * *":                              `expected "MINUTE HOUR DAY MONTH WEEKDAY COMMAND" or "@daily COMMAND"`,
 		"php wp-cron.php":                        `expected "MINUTE HOUR DAY MONTH WEEKDAY COMMAND" or "@daily COMMAND"`,
-		"*/5 *\u00a0* * * php x.php":             "it contains U+00A0, probably pasted from a web page or document: quote it, or use */5 * * * * php x.php",
+		"*/5 *\u00a0* * * php x.php":             "it contains U+00A0, probably pasted from a web page or document: retype it, or quote it",
 		"CRON_TZ=UTC":                            "CRON_TZ cannot be set",
 		`A="it's`:                                "the value of A contains both single and double quotes",
 		"* * * * * a\x00b":                       "it is not valid UTF-8",

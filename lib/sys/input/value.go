@@ -6,8 +6,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 )
 
 // Number reads a whole number in decimal digits, of which the first can be 0: "050" is 50. It
@@ -137,59 +135,4 @@ func parseTime(text string, now time.Time, first bool) (time.Time, error) {
 		}
 	}
 	return time.Time{}, fmt.Errorf(`%.40q is not a time such as 2026-12-20, "2026-12-20 14:30", "yesterday 14:30" or "3 days ago"`, text)
-}
-
-// odd matches what UndoTypography replaces, and before it what has to stay: quoted text, a character after a
-// backslash, and a comment.
-var odd = Pattern(`'[^']*'|"(?:\\.|[^"\\])*"|\\.|(?:^|\s)#.*` +
-	`|(?:^|[\s\p{Z}])[‐‑‒–—―−]+[\w-]*|[“”„‟″][^“”„‟″"]*[“”„‟″"]|[‘‚‛][^‘’‚‛']*[‘’‚‛']` +
-	`|\p{Z}|[\x{ad}\x{200b}\x{200e}\x{200f}\x{2060}\x{feff}]`)
-
-// UndoTypography undoes the typography of web pages and word processors in a command line: dashes at the start of a
-// word become hyphens, curly quotes and special spaces become plain ones, and invisible characters go.
-// Quoted text stays as it is. changed is the first replaced character, or 0 for none.
-func UndoTypography(line string) (typed string, changed rune) {
-	if !strings.ContainsFunc(line, func(r rune) bool { return r >= utf8.RuneSelf }) {
-		return line, 0 // as nearly always: the pattern is slow
-	}
-	typed = odd().ReplaceAllStringFunc(line, func(found string) string {
-		text := strings.TrimLeftFunc(found, unicode.IsSpace)
-		space := ""
-		if text != found {
-			space = " "
-		}
-		first, size := utf8.DecodeRuneInString(text)
-		_, last := utf8.DecodeLastRuneInString(text)
-		switch {
-		case text == "":
-			return space
-		case first < utf8.RuneSelf:
-			return found
-		case unicode.Is(unicode.Pd, first) || first == '−':
-			// "–q" was -q, and a longer word has most probably had two hyphens.
-			word := strings.TrimLeft(text, "‐‑‒–—―−-")
-			return space + strings.Repeat("-", 1+min(1, len(word)/2)) + word
-		case strings.ContainsRune("“”„‟″", first):
-			return `"` + text[size:len(text)-last] + `"`
-		case strings.ContainsRune("‘‚‛", first):
-			return "'" + text[size:len(text)-last] + "'"
-		}
-		return "" // it has no width
-	})
-	for i, r := range line {
-		_, size := utf8.DecodeRuneInString(line[i:])
-		if !strings.HasPrefix(typed[min(i, len(typed)):], line[i:i+size]) {
-			return typed, r
-		}
-	}
-	return typed, 0
-}
-
-// CheckTyped fails if a command line has characters that UndoTypography replaces. The error has the right line.
-func CheckTyped(line string) error {
-	typed, changed := UndoTypography(line)
-	if changed == 0 {
-		return nil
-	}
-	return fmt.Errorf("it contains %#U, probably pasted from a web page or document: quote it, or use %s", changed, typed)
 }

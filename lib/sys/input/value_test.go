@@ -52,29 +52,6 @@ func TestDuration(t *testing.T) {
 	}
 }
 
-func TestUndoTypography(t *testing.T) {
-	for line, want := range map[string]struct {
-		typed   string
-		changed rune
-	}{
-		"wget –q –O – https://example.org/": {"wget -q -O - https://example.org/", '–'},
-		"tar —exclude=a −x":                 {"tar --exclude=a -x", '—'},
-		"ls -d /tmp\u00a0 /usr":             {"ls -d /tmp  /usr", '\u00a0'},
-		"ls\u202f–la":                       {"ls --la", '\u202f'},
-		"a\u200bb":                          {"ab", '\u200b'},
-		"echo “it’s – here” ‘x’":            {`echo "it’s – here" 'x'`, '“'},
-		"echo --title=“a b” 5″":             {`echo --title="a b" 5″`, '“'},
-		`echo "a – b" 'c –d' \“ l’été`:      {`echo "a – b" 'c –d' \“ l’été`, 0},
-		"echo Köln–Bonn 👨\u200d👩 # – x":     {"echo Köln–Bonn 👨\u200d👩 # – x", 0},
-		"":       {"", 0},
-		"a\xff–": {"a\xff–", 0},
-	} {
-		if typed, changed := UndoTypography(line); typed != want.typed || changed != want.changed {
-			t.Errorf("%q: %q, %q", line, typed, changed)
-		}
-	}
-}
-
 func TestTime(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	if err != nil {
