@@ -84,18 +84,9 @@ func (s *Server) ask(ctx context.Context, words ...string) (string, error) {
 // retryUntil calls try until it succeeds, with growing pauses, since each try may run a process. When limit
 // is over, it returns the last error of try.
 func retryUntil(ctx context.Context, limit time.Duration, try func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
 	tries := wait.Backoff{First: 20 * time.Millisecond, Max: 500 * time.Millisecond}
-	var last error
-	err := wait.Until(ctx, tries.Failed, func() (bool, error) {
-		last = try()
-		return last == nil, nil
-	})
-	if err != nil {
-		return fault.Hint(last, "journalctl -u %s", Unit)
-	}
-	return nil
+	err := wait.Retry(ctx, limit, tries.Failed, func(context.Context) error { return try() })
+	return fault.Hint(err, "journalctl -u %s", Unit)
 }
 
 // Start starts named by systemd unless it runs, and waits until it answers rndc(8). started is true if it

@@ -60,6 +60,19 @@ func Poll(ctx context.Context, limit, interval time.Duration, done func() (bool,
 	return Until(ctx, Every(interval), done)
 }
 
+// Retry calls try until it succeeds, with pauses as for Until. Once limit has passed or ctx has ended, it returns the
+// last error of try.
+func Retry(ctx context.Context, limit time.Duration, pause func(time.Duration) time.Duration, try func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	var last error
+	_ = Until(ctx, pause, func() (bool, error) {
+		last = try(ctx)
+		return last == nil, nil
+	})
+	return last
+}
+
 // Soon is Until for what is usually over in milliseconds. A pause is a sixteenth of the time that has passed,
 // and never more than longest.
 func Soon(ctx context.Context, longest time.Duration, done func() (bool, error)) error {

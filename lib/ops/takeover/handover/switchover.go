@@ -239,7 +239,7 @@ func (r *Role) drainVisitors(ctx context.Context) error {
 
 // awaitIdle waits up to limit for the clients' connections to the selected ports to end.
 func (r *Role) awaitIdle(ctx context.Context, limit time.Duration, selected func(port uint16) bool) {
-	if busy := r.waitUntil(ctx, limit, func(ctx context.Context) error { return r.checkIdle(ctx, selected) }); busy != nil {
+	if busy := wait.Retry(ctx, limit, wait.Every(stopCheck), func(ctx context.Context) error { return r.checkIdle(ctx, selected) }); busy != nil {
 		r.Log.Info("closing open connections", "error", busy)
 	}
 }
@@ -263,7 +263,7 @@ func (r *Role) stopChanges(ctx context.Context, to string) error {
 		return err
 	}
 	r.Server.PokeBalance()
-	return r.waitUntil(ctx, stopLimit, func(ctx context.Context) error { return balancer.CheckStopped(ctx, r.Server, lb.MailPorts()...) })
+	return wait.Retry(ctx, stopLimit, wait.Every(stopCheck), func(ctx context.Context) error { return balancer.CheckStopped(ctx, r.Server, lb.MailPorts()...) })
 }
 
 // changesFiles reports whether clients change files through an item of the manager's profile.
@@ -284,7 +284,7 @@ func (r *Role) releaseItems(ctx context.Context, which func(converge.Item) bool)
 	if err := r.Profiles.UpdateOwn(ctx); err != nil {
 		return err
 	}
-	return r.waitUntil(ctx, stopLimit, func(ctx context.Context) error {
+	return wait.Retry(ctx, stopLimit, wait.Every(stopCheck), func(ctx context.Context) error {
 		saved, err := r.Server.Store.Profile().Load(ctx)
 		if err != nil {
 			return err
@@ -309,18 +309,6 @@ func (r *Role) leaveAddresses(ctx context.Context) error {
 		}
 	}
 	return r.releaseItems(ctx, func(item converge.Item) bool { return changesFiles(item) || item.Kind == vip.Kind })
-}
-
-// waitUntil repeats check until it succeeds. After the limit, it returns the last error.
-func (r *Role) waitUntil(ctx context.Context, limit time.Duration, check func(context.Context) error) error {
-	limited, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	for {
-		err := check(limited)
-		if err == nil || wait.Sleep(limited, stopCheck) != nil {
-			return err
-		}
-	}
 }
 
 // delayClients calls how to drop the packets of clients for limit at most. The
