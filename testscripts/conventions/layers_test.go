@@ -101,7 +101,7 @@ func drivers() map[string]string {
 		"github.com/godbus/dbus":                   "lib/sys/systemd",
 		"filippo.io/age":                           "lib/cluster/statebackup",
 		"github.com/cloudflare/ipvs":               "lib/lb/ipvs",
-		"github.com/mdlayher/netlink":              "lib/lb/pulse lib/lb/vip lib/lb/relay/relayhost",
+		"github.com/mdlayher/netlink":              "lib/sys/sockets lib/converge/firewall lib/lb/pulse lib/lb/vip lib/lb/relay/relayhost",
 		"github.com/pires/go-proxyproto":           "lib/lb/relay",
 		"github.com/miekg/dns":                     "lib/dns/bind lib/dns/lookup lib/dns",
 		"github.com/go-acme/lego":                  "lib/site/acme",

@@ -2,7 +2,6 @@ package supervisor
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"io"
 	"os"
@@ -14,6 +13,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/unit"
+	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/wait"
 )
 
@@ -251,44 +251,12 @@ func (s *Supervisor) backlogOf(svc *service, cache tables) *backlog {
 	}
 	if q := cache[path][s.SiteSocket(svc.Name)+unpublished]; q != nil {
 		// Anybody can add lines to the table, with a socket whose name contains a newline.
-		if n, known := queueLength(svc.socket); known {
+		if n, err := sockets.Waiting(svc.socket); err == nil { // The kernel may lack that interface.
 			q.waiting = n
 		}
 		return q
 	}
 	return &backlog{}
-}
-
-// queueLength returns the number of connections that wait at a listening socket, see sock_diag(7). known is false if
-// the kernel lacks that interface.
-func queueLength(listener *os.File) (n int, known bool) {
-	const showLength, lengthAttribute, replySize = 0x10, 4, 16 // UDIAG_SHOW_RQLEN, UNIX_DIAG_RQLEN, struct unix_diag_msg
-	var stat unix.Stat_t
-	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_SOCK_DIAG)
-	if err != nil {
-		return 0, false
-	}
-	defer unix.Close(fd)
-	if unix.Fstat(int(listener.Fd()), &stat) != nil {
-		return 0, false
-	}
-	order := binary.NativeEndian
-	request, _ := binary.Append(nil, order, struct {
-		unix.NlMsghdr
-		Family              [4]byte
-		States, Inode, Show uint32
-		Cookie              int64 // none
-	}{unix.NlMsghdr{Len: unix.SizeofNlMsghdr + 24, Type: unix.SOCK_DIAG_BY_FAMILY, Flags: unix.NLM_F_REQUEST}, [4]byte{unix.AF_UNIX}, 0, uint32(stat.Ino), showLength, -1})
-	reply := make([]byte, 256)
-	if _, err := unix.Write(fd, request); err != nil {
-		return 0, false
-	}
-	size, err := unix.Read(fd, reply)
-	const first = unix.SizeofNlMsghdr + replySize // the first attribute: its length, its type, and the two lengths
-	if err != nil || size < first+12 || order.Uint16(reply[4:]) != unix.SOCK_DIAG_BY_FAMILY || order.Uint16(reply[first+2:]) != lengthAttribute {
-		return 0, false
-	}
-	return int(order.Uint32(reply[first+4:])), true
 }
 
 // readQueues parses /proc/net/unix, see proc(5), and returns the backlog of each socket with connections whose

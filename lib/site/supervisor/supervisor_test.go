@@ -15,6 +15,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/weblog"
+	"iwx/lib/sys/sockets"
 )
 
 // TestStopIdle: the budget stops the least recently used services, but none with a request, and a glutton counts
@@ -57,9 +58,9 @@ func TestStopIdle(t *testing.T) {
 			t.Errorf("running: %s, want %s", got, want)
 		}
 	}
-	if n, known := queueLength(s.services["busy"].socket); known && n != 1 {
+	if n, err := sockets.Waiting(s.services["busy"].socket); err == nil && n != 1 {
 		t.Errorf("%d requests wait", n)
-	} else if !known {
+	} else if err != nil {
 		t.Log("this kernel has no sock_diag for Unix sockets")
 	}
 	check("busy glutton recent newest")

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"unsafe"
 
+	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 )
 
@@ -150,16 +151,11 @@ func addSocket(message []byte, found map[uint32]TCP) error {
 
 // attribute returns the value of a netlink attribute, or nil if the list lacks it.
 func attribute(list []byte, kind uint16) []byte {
-	for len(list) >= unix.SizeofRtAttr {
-		length := int(binary.NativeEndian.Uint16(list))
-		if length < unix.SizeofRtAttr || length > len(list) {
-			return nil
+	attributes, _ := netlink.UnmarshalAttributes(list) // A damaged list has none.
+	for _, a := range attributes {
+		if a.Type == kind {
+			return a.Data
 		}
-		if binary.NativeEndian.Uint16(list[2:]) == kind {
-			return list[unix.SizeofRtAttr:length]
-		}
-		padded := (length + unix.RTA_ALIGNTO - 1) / unix.RTA_ALIGNTO * unix.RTA_ALIGNTO
-		list = list[min(padded, len(list)):]
 	}
 	return nil
 }
