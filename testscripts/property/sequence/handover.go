@@ -214,11 +214,11 @@ func (r *run) assign() {
 // isLink reports whether a fact lets an address get the mail of another, or send as it.
 func isLink(f fact) bool { return f.field == "forward" || f.field == "to" || f.field == "send_as" }
 
-// checkLinks fails if domains have changed hands, and a forward or a permission that the command has not named still
-// connects them with the old account.
+// checkLinks fails if domains have changed hands, and a forward or a permission still connects them
+// with the old account.
 func (r *run) checkLinks(from, to string, domains []string) {
 	for f := range r.now {
-		if !isLink(f) || strings.Contains(r.said, f.name) {
+		if !isLink(f) {
 			continue
 		}
 		for _, target := range r.now.list(f, f.field) {
@@ -226,7 +226,7 @@ func (r *run) checkLinks(from, to string, domains []string) {
 			leadsThere := f.user == from && isInDomains(other, domains) && r.now[other] == ""
 			leadsBack := f.user == to && isInDomains(f, domains) && r.now[other] != ""
 			if leadsThere || leadsBack {
-				failf("%s has kept the %s %s without being named", f.name, f.field, target)
+				failf("%s has kept the %s %s", f.name, f.field, target)
 			}
 		}
 	}

@@ -25,6 +25,7 @@ type Handover struct {
 
 	before, after state.Owners
 	revoked       map[string][]string // the addresses as which a mailbox may no longer send, by mailbox
+	cut           map[string][]string // the targets that no longer get the mail of an address, by address
 }
 
 // PlanHandover plans the change from one set of owners to another.
@@ -81,7 +82,7 @@ func (h *Handover) planPostfixGrants(ctx context.Context, root string) error {
 }
 
 func newHandover(before, after state.Owners, holdings []state.Holding, addresses []mail.Address) *Handover {
-	h := &Handover{before: before, after: after, revoked: map[string][]string{}}
+	h := &Handover{before: before, after: after, revoked: map[string][]string{}, cut: map[string][]string{}}
 	for _, held := range holdings {
 		from, to := before.Of(held.Domain).User, after.Of(held.Domain).User
 		if from == to {
@@ -96,6 +97,9 @@ func newHandover(before, after state.Owners, holdings []state.Holding, addresses
 	}
 	for i := range addresses {
 		h.planSendAs(&addresses[i])
+	}
+	h.findCutTargets(addresses)
+	for i := range addresses {
 		h.planForwards(&addresses[i])
 	}
 	return h
@@ -113,13 +117,17 @@ func (h *Handover) separates(one, other string) bool {
 	return (h.changesHands(a) || h.changesHands(b)) && h.after.Of(a).User != h.after.Of(b).User
 }
 
+func (h *Handover) hadSameOwner(one, other string) bool {
+	return h.before.Of(mail.Domain(one)).User == h.before.Of(mail.Domain(other)).User
+}
+
 // planSendAs revokes the permissions that were given within one account, and would now reach into another. Those that
 // were given across accounts in the first place are only named.
 func (h *Handover) planSendAs(a *mail.Address) {
 	for _, sender := range a.SendAs {
 		switch {
 		case !h.separates(a.Name, sender):
-		case h.before.Of(mail.Domain(a.Name)).User == h.before.Of(mail.Domain(sender)).User:
+		case h.hadSameOwner(a.Name, sender):
 			h.revoked[a.Name] = append(h.revoked[a.Name], sender)
 			h.Steps.Warn("revoke", "mailbox", a.Name, "may no longer send as %s", sender)
 		default:
@@ -128,39 +136,93 @@ func (h *Handover) planSendAs(a *mail.Address) {
 	}
 }
 
-// planForwards names the mail that leaves or enters a domain that changes hands. Removing a target could lose mail, so
-// that is left to the administrator.
-func (h *Handover) planForwards(a *mail.Address) {
-	targets := lists.Filter(a.Targets(), func(target string) bool { return h.separates(a.Name, target) })
-	switch {
-	case targets == nil:
-	case a.IsAlias():
-		h.Steps.Warn("keep", "mail alias", a.Name, "still delivers to %s; a mailbox among its targets may also send as it",
-			strings.Join(targets, ", "))
-	default:
-		h.Steps.Warn("keep", "mailbox", a.Name, "still forwards to %s", strings.Join(targets, ", "))
+// findCutTargets finds the forwards that were made within one account, and would now pass one customer's mail to another.
+// An alias that loses all its targets is deleted, so the forwards to it end too.
+func (h *Handover) findCutTargets(addresses []mail.Address) {
+	deleted := map[string]bool{}
+	for {
+		before := len(deleted)
+		for _, a := range addresses {
+			cut := lists.Filter(a.Targets(), func(target string) bool {
+				return deleted[target] || h.separates(a.Name, target) && h.hadSameOwner(a.Name, target)
+			})
+			if len(cut) == 0 {
+				continue
+			}
+			h.cut[a.Name] = cut
+			if len(cut) == len(a.To) && !strings.HasPrefix(a.Name, "@") { // As a target, @DOMAIN is not the catch-all.
+				deleted[a.Name] = true
+			}
+		}
+		if len(deleted) == before {
+			return
+		}
 	}
 }
 
-// AddTo makes the handover part of a change. It reads the mailboxes again, so that it undoes no edit that was made
+// planForwards names the forwards that end, and the others that leave or enter a domain that changes hands. Those stay,
+// because iwx cannot know who reads them.
+func (h *Handover) planForwards(a *mail.Address) {
+	cut := h.cut[a.Name]
+	kept := lists.Filter(a.Targets(), func(target string) bool {
+		return h.separates(a.Name, target) && !slices.Contains(cut, target)
+	})
+
+	targets := strings.Join(cut, ", ")
+	switch {
+	case cut == nil:
+	case !a.IsAlias() && a.Discard && len(cut) == len(a.Forward):
+		h.Steps.Warn("revoke", "mailbox", a.Name, "no longer forwards to %s, and stores its mail instead", targets)
+	case !a.IsAlias():
+		h.Steps.Warn("revoke", "mailbox", a.Name, "no longer forwards to %s", targets)
+	case len(cut) == len(a.To):
+		h.Steps.Warn("delete", "mail alias", a.Name, "is deleted, because it only delivers to %s", targets)
+	default:
+		h.Steps.Warn("revoke", "mail alias", a.Name, "no longer delivers to %s", targets)
+	}
+
+	targets = strings.Join(kept, ", ")
+	switch {
+	case kept == nil:
+	case a.IsAlias():
+		h.Steps.Warn("keep", "mail alias", a.Name, "still delivers to %s; a mailbox among its targets may also send as it", targets)
+	default:
+		h.Steps.Warn("keep", "mailbox", a.Name, "still forwards to %s", targets)
+	}
+}
+
+// AddTo makes the handover part of a change. It reads the addresses again, so that it undoes no edit that was made
 // since the plan.
 func (h *Handover) AddTo(ctx context.Context, server *local.Server, change *state.SiteChange) error {
-	if len(h.revoked) == 0 {
+	if len(h.revoked)+len(h.cut) == 0 {
 		return nil
 	}
 	directory, err := server.Store.MailAsEntered(ctx)
 	if err != nil {
 		return err
 	}
-	for _, a := range directory.Addresses {
-		revoked := h.revoked[a.Name]
-		if revoked == nil {
+	h.changeAddresses(directory.Addresses, change)
+	return nil
+}
+
+func (h *Handover) changeAddresses(addresses []mail.Address, change *state.SiteChange) {
+	for _, a := range addresses {
+		revoked, cut := h.revoked[a.Name], h.cut[a.Name]
+		if revoked == nil && cut == nil {
 			continue
 		}
+		targets := lists.Filter(a.Targets(), func(target string) bool { return !slices.Contains(cut, target) })
+		if len(targets) == 0 && a.IsAlias() {
+			change.DeletedMail = append(change.DeletedMail, a.Name)
+			continue
+		}
+		if len(targets) == 0 && cut != nil { // Its mail would reach nobody.
+			a.Discard = false
+		}
+		a.SetTargets(targets)
 		a.SendAs = lists.Filter(a.SendAs, func(sender string) bool { return !slices.Contains(revoked, sender) })
 		change.ChangedAddresses = append(change.ChangedAddresses, a)
 	}
-	return nil
 }
 
 // References lists what keeps running in an account that gives something up. list has its remaining sites, and words

@@ -2,6 +2,7 @@ package lifecycle
 
 import (
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -44,9 +45,9 @@ func TestHandoverOfAddresses(t *testing.T) {
 		{"a third account", mail.Address{Name: "a@carl.example", SendAs: []string{"@sold.example"}}, []string{"keep mailbox a@carl.example!"}},
 		{"the buyer's other mailbox", mail.Address{Name: "a@bob.example", SendAs: []string{"@sold.example"}}, nil},
 		{"within the domain", mail.Address{Name: "a@sold.example", SendAs: []string{"b@sold.example"}, Forward: []string{"b@sold.example"}}, nil},
-		{"an alias for the seller", mail.Address{Name: "a@sold.example", To: []string{"a@ann.example"}}, []string{"keep mail alias a@sold.example!"}},
+		{"an alias for the seller", mail.Address{Name: "a@sold.example", To: []string{"a@ann.example"}}, []string{"delete mail alias a@sold.example!"}},
 		{"a forward out of the cluster", mail.Address{Name: "a@sold.example", Forward: []string{"a@far.example"}}, []string{"keep mailbox a@sold.example!"}},
-		{"a forward to the buyer", mail.Address{Name: "a@ann.example", Forward: []string{"a@sold.example"}}, []string{"keep mailbox a@ann.example!"}},
+		{"a forward to the buyer", mail.Address{Name: "a@ann.example", Forward: []string{"a@sold.example"}}, []string{"revoke mailbox a@ann.example!"}},
 		{"other domains", mail.Address{Name: "a@ann.example", SendAs: []string{"@carl.example"}, Forward: []string{"a@far.example"}}, nil},
 		{"a domain without an owner", mail.Address{Name: "a@free.example", Forward: []string{"a@far.example"}}, nil},
 	} {
@@ -58,6 +59,35 @@ func TestHandoverOfAddresses(t *testing.T) {
 				t.Errorf("it revokes %v", h.revoked)
 			}
 		})
+	}
+}
+
+// TestHandoverEndsForwards: no mail passes between seller and buyer afterwards, and none is accepted and then lost.
+func TestHandoverEndsForwards(t *testing.T) {
+	before := state.Owners{"sold.example": {User: "ann"}, "ann.example": {User: "ann"}}
+	after := state.Owners{"sold.example": {User: "bob"}, "ann.example": {User: "ann"}}
+	addresses := []mail.Address{
+		{Name: "@sold.example", To: []string{"ann@ann.example"}},
+		{Name: "chain@sold.example", To: []string{"info@sold.example"}},
+		{Name: "copy@sold.example", Forward: []string{"ann@ann.example", "x@far.example"}, Discard: true},
+		{Name: "info@sold.example", To: []string{"ann@ann.example"}},
+		{Name: "noreply@sold.example", SendAs: []string{"ann@ann.example"}, Discard: true},
+		{Name: "pass@sold.example", Forward: []string{"ann@ann.example"}, Discard: true},
+		{Name: "team@sold.example", To: []string{"ann@ann.example", "chain@sold.example", "copy@sold.example"}},
+	}
+	var change state.SiteChange
+	newHandover(before, after, nil, addresses).changeAddresses(addresses, &change)
+	if want := []string{"@sold.example", "chain@sold.example", "info@sold.example"}; !slices.Equal(change.DeletedMail, want) {
+		t.Errorf("deleted %v, want %v", change.DeletedMail, want)
+	}
+	want := []mail.Address{
+		{Name: "copy@sold.example", Forward: []string{"x@far.example"}, Discard: true},
+		{Name: "noreply@sold.example", Discard: true},
+		{Name: "pass@sold.example"},
+		{Name: "team@sold.example", To: []string{"copy@sold.example"}},
+	}
+	if !reflect.DeepEqual(change.ChangedAddresses, want) {
+		t.Errorf("changed %+v, want %+v", change.ChangedAddresses, want)
 	}
 }
 
