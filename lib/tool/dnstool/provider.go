@@ -44,7 +44,7 @@ func (v *providerListVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type providerSetVerb struct {
-	Credentials string        `placeholder:"FILE" complete:"file" help:"File with lines of NAME=VALUE, or - for standard input (default: keep them, or prompt for Cloudflare's token)."`
+	Credentials string        `placeholder:"FILE" complete:"file" help:"File with lines of NAME=VALUE, or - for standard input (default: keep the same program's, or prompt for Cloudflare's token)."`
 	Propagation time.Duration `placeholder:"TIME" help:"Maximum time until the provider serves a new record (default: keep it, or 5m)."`
 	Provider    string        `arg:"" complete:"file" help:"cloudflare, or the path of a program that creates records."`
 	Zones       []string      `arg:"" name:"zone" complete:"provider-zone" help:"Zones at that provider."`
@@ -91,11 +91,12 @@ func (v *providerSetVerb) Run(c *cli.Context, server *local.Server) (err error) 
 	for _, zone := range v.Zones {
 		own, before := *p, providers[zone]
 		own.Wait = cmp.Or(v.Propagation, before.Wait, defaultWait)
-		if keep && (before.Name == p.Name || before.Name != certorder.Cloudflare) { // No program gets Cloudflare's token.
+		switch {
+		case !keep:
+		case before.Name == p.Name:
 			own.Environment = before.Environment
-			if before.Name != p.Name && len(own.Environment) > 0 {
-				c.Warnf("zone %s: %s gets the credentials of %s; to replace them, use --credentials", zone, p.Name, before.Name)
-			}
+		case len(before.Environment) > 0:
+			c.Warnf("zone %s: the credentials of %s are deleted; if %s needs any, use --credentials", zone, before.Name, p.Name)
 		}
 		providers[zone] = own
 	}
