@@ -93,6 +93,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 	stopped := &balancer.Stopped{Server: s, Cluster: known, Switching: switching}
 	findWAL := func(ctx context.Context) error { return sitehost.FindWAL(ctx, s) }
 	closeHomes := func(ctx context.Context) error { return sitehost.CloseHomes(ctx, s) }
+	findKeys := func(ctx context.Context) error { return sitehost.FindIgnoredKeys(ctx, s) }
 	askParents := func(ctx context.Context) error { return dnsops.AskParents(ctx, s) }
 	endLockGrace := func(context.Context) error {
 		if !m.exportsShares() {
@@ -124,6 +125,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 		duty("site cleanup", m.renewer.Tidy),
 		m.periodic("homes", m.hasSites, daemon.About(time.Hour).OnError(time.Minute), closeHomes, "cannot restrict the users' directories"),
 		m.periodic("SQLite", m.hasSites, daemon.About(time.Hour), findWAL, "cannot search the sites for SQLite databases"),
+		m.periodic("SSH keys", always, daemon.About(24*time.Hour), findKeys, "cannot search the homes for SSH keys"),
 		m.periodic("traffic", always, daemon.About(trafficEvery), m.traffic.Count, "cannot count site requests"),
 		duty("disk usage", (&disk.Meter{Server: s, Log: log, Promoting: handover.Promoting}).Run),
 		m.when("changes", m.hasStandby, m.shares.Watch),

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"iwx/lib/dns"
@@ -108,20 +109,23 @@ func (t *tx) names(from string) ([]string, error) {
 	return names, nil
 }
 
-// NamesHere is SiteOutlines with only Domain, Aliases and Certificate, in no order. It takes a third of the time.
+// NamesHere is SiteOutlines with only Domain, Aliases, UID and Certificate, in no order. It takes a third of the time.
 func (s *Store) NamesHere(ctx context.Context) ([]site.Spec, error) {
 	text, err := getOne[string](ctx, s, namesHere)
 	sites := make([]site.Spec, 0, strings.Count(text, "\x00")+2) // with room for a new one
 	for line := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == 0 }) {
-		certificate, rest, _ := strings.Cut(line, " ")
+		number, rest, _ := strings.Cut(line, " ")
+		certificate, rest, _ := strings.Cut(rest, " ")
+		uid, _ := strconv.ParseUint(number, 10, 32) // SQLite has printed it.
 		names := strings.FieldsFunc(rest, func(r rune) bool { return r == '[' || r == '"' || r == ',' || r == ']' })
 		sites = append(sites, site.Spec{Site: site.Site{Domain: names[0], Aliases: names[1:], Certificate: certificate}})
+		sites[len(sites)-1].UID = uint32(uid)
 	}
 	return sites, err
 }
 
-// namesHere returns a text for each site, with NULs between them, from an index alone: DIGEST example.org["www.example.org"].
-const namesHere = `SELECT coalesce(group_concat(coalesce(json_extract(spec, '$.certificate'), '') || ' ' || domain || coalesce(json_extract(spec, '$.aliases'), ''), char(0)), '')
+// namesHere returns a text for each site, with NULs between them, from an index alone: UID DIGEST example.org["www.example.org"].
+const namesHere = `SELECT coalesce(group_concat(json_extract(spec, '$.uid') || ' ' || coalesce(json_extract(spec, '$.certificate'), '') || ' ' || domain || coalesce(json_extract(spec, '$.aliases'), ''), char(0)), '')
 	FROM site_here INDEXED BY site_here_outline`
 
 // DomainsOf is SiteDomains for some names. It leaves out those that no site has.

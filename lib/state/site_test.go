@@ -183,7 +183,7 @@ func TestSitesApplied(t *testing.T) {
 	}
 }
 
-// TestNamesHere: the names and certificates of this server's sites are those of their specs.
+// TestNamesHere: the names, UIDs and certificates of this server's sites are those of their specs.
 func TestNamesHere(t *testing.T) {
 	t.Parallel()
 	s := newManager(t)
@@ -201,7 +201,7 @@ func TestNamesHere(t *testing.T) {
 	}
 	for _, want := range specs {
 		if !slices.ContainsFunc(sites, func(s site.Spec) bool {
-			return slices.Equal(s.Names(), want.Names()) && s.Certificate == want.Certificate
+			return slices.Equal(s.Names(), want.Names()) && s.UID == want.UID && s.Certificate == want.Certificate
 		}) {
 			t.Errorf("%s is not in %v", want.Domain, sites)
 		}

@@ -44,6 +44,7 @@ func all() []conversion {
 		{what: "web applications without a record of their working release", where: "site/supervisor/trial.go scheduleUnrecorded"},
 
 		// On each server with sites, by Runner.
+		{what: "the settings of sshd, which trusted the keys in users' homes", run: confineUsers},
 		{what: "the units of sites", run: refreshUnits},
 		{what: "the options of the sites' mount units", run: refreshMountUnits},
 		{what: "sites whose shared PHP-FPM was removed, to masters of their own", run: rescueSharedPools, waits: true},

@@ -10,6 +10,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/sftp"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
 	"iwx/lib/state"
@@ -64,6 +65,38 @@ func rescueSharedPools(ctx context.Context, server *local.Server) (moved int, er
 		moved++
 	}
 	return moved, nil
+}
+
+// confineUsers replaces the settings of sshd from a release that trusted the keys in users' homes. It returns the
+// number of sites.
+func confineUsers(ctx context.Context, server *local.Server) (int, error) {
+	if !sftp.Outdated(server.Root) {
+		return 0, nil
+	}
+	names, err := server.Store.NamesHere(ctx)
+	if err != nil || len(names) == 0 {
+		return 0, err
+	}
+	lock, err := daemon.WaitLock(ctx, server.SiteLock, desired.LockWait, "changing sites")
+	if err != nil {
+		return 0, err
+	}
+	defer lock.Close()
+	here, err := server.Store.SitesHere(ctx)
+	if err != nil {
+		return 0, err
+	}
+	specs := state.Specs(here)
+	warning, err := sftp.Put(ctx, server.Root, specs)
+	if err != nil {
+		return 0, err
+	}
+	if warning != "" {
+		return 0, errors.New(warning)
+	}
+	// A connection of a user without a login or a shell is a tunnel. One with a shell may be running this upgrade.
+	tunnels := lists.Filter(specs, func(s site.Spec) bool { return s.Keys == nil && !s.HasShell() })
+	return len(specs), sftp.EndSessions(ctx, server.Root, tunnels)
 }
 
 // refreshUnits rewrites the units that the previous release has written, and returns their number. See unit.Site.Outdated.

@@ -148,7 +148,7 @@ func (m *Split) replaceWithClone(domain, provisional string, w await.Flags) erro
 	moved, staying := clone.Site, *others[1]
 	moved.Domain, moved.Aliases, moved.Certificate, moved.Challenges = row.Domain, row.Aliases, row.Certificate, row.Challenges
 	moved.Origin = ""
-	if row.Keys != nil { // An empty list keeps sshd from reading an authorized_keys file that was copied.
+	if row.Keys != nil { // An empty list keeps older nodes from trusting an authorized_keys file that was copied.
 		moved.Keys = []string{}
 	}
 	moved.AccountSuspended = row.AccountSuspended

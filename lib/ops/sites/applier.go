@@ -81,7 +81,9 @@ func (a *applier) apply(ctx context.Context, specs []site.Spec, leftovers ...str
 	if err != nil {
 		return err
 	}
-	sites, logins := mergeSpecs(outlines, specs), mergeSpecs(state.Specs(withKeys), specs)
+	formerLogins := state.Specs(withKeys)
+	logins := mergeSpecs(mergeSpecs(slices.Clone(outlines), formerLogins), specs)
+	sites := mergeSpecs(outlines, specs)
 	remaining := slices.DeleteFunc(slices.Clone(specs), func(s site.Spec) bool { return s.Deleted })
 	site.MarkActive(remaining, sites)
 	site.MarkActive(logins, sites)
@@ -99,6 +101,9 @@ func (a *applier) apply(ctx context.Context, specs []site.Spec, leftovers ...str
 	}
 	if warning != "" {
 		a.warnf("%s", warning)
+	}
+	if err := sftp.EndSessions(ctx, a.accounts.Root, sftp.Revoked(formerLogins, specs)); err != nil {
+		return err
 	}
 	if err := a.writeCertificates(ctx, specs); err != nil {
 		return err

@@ -56,6 +56,7 @@ func (r *inspection) managerChecks() []check {
 		r.ask(sitehost.HeldJobConditions),
 		r.ask(sitehost.WALConditions),
 		r.ask(sitehost.OpenHomeConditions),
+		r.ask(sitehost.IgnoredKeyConditions),
 		r.reportNetwork,
 		infallible(r.reportClientAddresses),
 		r.reportFailover,

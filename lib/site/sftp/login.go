@@ -140,7 +140,7 @@ func Login(ctx context.Context, root, user, host, password string, now time.Time
 	if err != nil {
 		return err
 	}
-	return s.lacks(settings, user)
+	return s.lacks(settings, user, true)
 }
 
 // try checks a password unless the client is blocked, and records the result.

@@ -86,7 +86,7 @@ func (s sshd) passwordFiles(specs []site.Spec) [][2]string {
 	}
 	byUser := map[string]string{}
 	for i := range specs {
-		if spec := &specs[i]; isUser(spec) && !spec.Deleted && spec.Password != "" {
+		if spec := &specs[i]; hasLogin(spec) && !spec.Deleted && spec.Password != "" {
 			byUser[spec.User] = spec.Password
 		}
 	}

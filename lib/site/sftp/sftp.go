@@ -1,5 +1,5 @@
 // Package sftp lets the users of sites log in at OpenSSH's sshd(8) with the keys or passwords of their
-// sites. Users without a shell get SFTP alone, in the directory of their site alone.
+// sites, and with no key in their homes. Users without a shell get SFTP alone, in the directory of their site alone.
 //
 // It owns a directory with a file of keys for each user, and a file that sshd_config(5) includes. Both
 // are root's: no user can change what sshd trusts.
@@ -17,6 +17,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -43,17 +44,17 @@ func (s sshd) included() string      { return s.at("etc/ssh/sshd_config.d/iwx.co
 func (s sshd) keys() string          { return s.at("etc/ssh/iwx-keys") }
 
 // Put writes the SSH keys and sshd's settings for the users of sites, and has sshd load them. specs has all
-// sites of the server: the keys of other users are removed. The user of a site that is Deleted has no keys but
-// stays confined, so call Put without that site once the user is deleted. If sshd refuses or ignores the
-// settings, the reason is returned as a warning, not as an error. Repeating it is safe, also after it was
-// killed.
+// sites of the server: the keys of other users are removed. A site without Keys needs only its UID. The user of a
+// site that is Deleted has no keys but stays confined, so call Put without that site once the user is deleted. If sshd
+// refuses or ignores the settings, the reason is returned as a warning, not as an error. Repeating it is safe, also
+// after it was killed.
 func Put(ctx context.Context, root string, specs []site.Spec) (warning string, err error) {
 	s := sshd(root)
 	// Write a file of keys for each user, and remove all other files of that directory.
 	hasKeys := map[string]bool{}
 	for i := range specs {
 		spec := &specs[i]
-		if !isUser(spec) || spec.Deleted {
+		if !hasLogin(spec) || spec.Deleted {
 			continue
 		}
 		hasKeys[spec.User] = true
@@ -93,7 +94,10 @@ func (s sshd) configure(ctx context.Context, specs []site.Spec) (warning string,
 	if err != nil {
 		return "", err
 	}
-	text, user := s.render(specs)
+	text, user, err := s.render(specs)
+	if err != nil {
+		return "", err
+	}
 	if old != text {
 		if err := s.write(text); err != nil {
 			return "", err
@@ -103,15 +107,27 @@ func (s sshd) configure(ctx context.Context, specs []site.Spec) (warning string,
 		return "", nil
 	}
 	settings, err := s.settings(ctx, user)
-	if err != nil { // sshd would not start again, perhaps because of the new file
-		err = errors.Join(err, s.write(old))
+	if err != nil {
+		err = errors.Join(err, s.takeBack(ctx, old, text))
 	} else if err = s.load(ctx, settings); err == nil {
-		err = s.lacks(settings, user)
+		err = s.lacks(settings, user, anyLogin(specs))
 	}
 	if err != nil && ctx.Err() == nil {
 		return Warning(err), nil
 	}
 	return "", ctx.Err()
+}
+
+// takeBack restores the old file if sshd would start with it. Otherwise the fault is elsewhere, and the new one stays,
+// so that all users are confined once that is repaired.
+func (s sshd) takeBack(ctx context.Context, old, text string) error {
+	if err := s.write(old); err != nil {
+		return err
+	}
+	if _, err := s.settings(ctx, ""); err != nil {
+		return s.write(text)
+	}
+	return nil
 }
 
 // Warning returns an error of Check on one line, with its hint.
@@ -123,9 +139,12 @@ func Warning(err error) string {
 	return text
 }
 
-// isUser reports whether sshd has settings for the user of a site. It keeps them when the last key is
-// deleted: without them, it would trust keys that the user has put into his home.
-func isUser(spec *site.Spec) bool { return spec.Keys != nil }
+// hasLogin reports whether the user of a site has or has had a key or a password.
+func hasLogin(spec *site.Spec) bool { return spec.Keys != nil }
+
+func anyLogin(specs []site.Spec) bool {
+	return slices.ContainsFunc(specs, func(spec site.Spec) bool { return hasLogin(&spec) })
+}
 
 // RemoveKeys has sshd admit no user of a site. The users that are left here stay confined.
 func RemoveKeys(root string) error {
@@ -136,20 +155,24 @@ func RemoveKeys(root string) error {
 // all sites of the server.
 func Differences(ctx context.Context, root string, specs []site.Spec) (list []site.Drift) {
 	s := sshd(root)
-	want, user := s.render(specs)
-	if want == "" {
+	want, user, err := s.render(specs)
+	if err != nil {
+		return []site.Drift{{Description: Warning(err), NotFixedBySync: true}}
+	}
+	needsSFTP := anyLogin(specs)
+	if want == "" || !needsSFTP && !s.installed() {
 		return nil
 	}
 	if text, err := os.ReadFile(s.included()); err != nil || string(text) != want {
 		list = append(list, site.Drift{Description: "the sshd settings for site users were changed: " + s.included()})
-	} else if err := s.check(ctx, user); err != nil {
+	} else if err := s.check(ctx, user, needsSFTP); err != nil {
 		list = append(list, site.Drift{Description: Warning(err), NotFixedBySync: true})
 	}
 	if len(s.changedPasswordFiles(specs)) > 0 {
 		list = append(list, site.Drift{Description: "the SFTP passwords were changed: " + s.passwords()})
 	}
 	for i := range specs {
-		if isUser(&specs[i]) {
+		if hasLogin(&specs[i]) {
 			if what := s.differs(&specs[i]); what != "" {
 				list = append(list, site.Drift{Domain: specs[i].Domain, Description: what})
 			}
@@ -182,28 +205,71 @@ const keysMode = 0o640
 // textOf returns the content of the file with the keys of a site.
 func textOf(spec *site.Spec) string { return strings.Join(append(slices.Clone(spec.Keys), ""), "\n") }
 
-// render returns the Match blocks of sshd_config(5) for the users of sites that have keys, and the name of
-// one such user for tests. Both are "" if there is none. Users without a shell get only SFTP, in a chroot.
-// The blocks override the administrator's settings, such as AllowUsers.
-func (s sshd) render(specs []site.Spec) (text, user string) {
-	passwords := atomicfile.Exists(s.passwords())
-	blocks := map[string]string{} // by user; a site that is Deleted counts only if the user has no other
-	start := startDirectories(specs)
+// heading begins the included file. Releases that trusted the keys in users' homes wrote another one.
+const heading = "# Confines the users of all sites. iwx-site(8) overwrites this file.\n"
+
+// Outdated reports whether the included file is missing, or is from a release that trusted the keys in users' homes.
+func Outdated(root string) bool {
+	text, _ := atomicfile.ReadText(sshd(root).included())
+	return !strings.HasPrefix(text, heading)
+}
+
+// render returns the Match blocks of sshd_config(5) for the users of sites, and the name of one user for tests, who has
+// a login if anyone does. Both are "" if there are no sites.
+func (s sshd) render(specs []site.Spec) (text, user string, err error) {
+	names, err := s.userNames(specs)
+	if err != nil || len(names) == 0 {
+		return "", "", err
+	}
+	blocks := map[string]string{} // by user
+	for _, name := range names {
+		blocks[name] = s.blockWithoutLogin()
+	}
+	user = names[0]
+
+	passwords, start := atomicfile.Exists(s.passwords()), startDirectories(specs)
+	seen := map[string]bool{} // A site that is Deleted counts only if its user has no other.
 	for i := range specs {
-		if spec := &specs[i]; isUser(spec) && (!spec.Deleted || blocks[spec.User] == "") {
-			blocks[spec.User], user = s.block(spec, passwords && spec.Password != "", start[spec.User]), spec.User
+		spec := &specs[i]
+		if !hasLogin(spec) || spec.Deleted && seen[spec.User] {
+			continue
 		}
+		user = spec.User
+		seen[user] = true
+		blocks[user] = s.block(spec, passwords && spec.Password != "", start[user])
 	}
-	if user == "" {
-		return "", ""
-	}
-	users := lists.Group(slices.Sorted(maps.Keys(blocks)), func(name string) string { return blocks[name] }) // by block
+
+	users := lists.Group(names, func(name string) string { return blocks[name] })
 	var b strings.Builder
-	b.WriteString("# The users of sites. iwx-site(8) overwrites this file.\n")
-	for _, block := range slices.SortedFunc(maps.Keys(users), shellsFirst) {
+	b.WriteString(heading)
+	for _, block := range slices.Sorted(maps.Keys(users)) {
 		fmt.Fprintf(&b, "\nMatch User %s\n%s", strings.Join(users[block], ","), block)
 	}
-	return b.String(), user
+	return b.String(), user, nil
+}
+
+// userNames returns the users of the sites, sorted and each once. For a site that has only a UID, the name comes from
+// passwd(5), which is much faster than reading all sites from the state.
+func (s sshd) userNames(specs []site.Spec) ([]string, error) {
+	entries, err := host.ReadEntries(s.at("etc/passwd"))
+	if err != nil {
+		return nil, err
+	}
+	nameOf := make(map[string]string, len(entries)) // by UID; of two entries, the first counts
+	for _, entry := range slices.Backward(entries) {
+		if len(entry) > 2 {
+			nameOf[entry[2]] = entry[0]
+		}
+	}
+	var names []string
+	for i := range specs {
+		name := cmp.Or(specs[i].User, nameOf[strconv.Itoa(int(specs[i].UID))])
+		if name != "" {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), nil
 }
 
 // startDirectories returns the directory in which each user's SFTP sessions begin. That is the home if the first site
@@ -221,12 +287,14 @@ func startDirectories(specs []site.Spec) map[string]string {
 	return start
 }
 
-// shellsFirst orders blocks as version 0.1 did, whose file must not count as changed.
-func shellsFirst(a, b string) int {
-	return cmp.Or(cmp.Compare(strings.Count(a, "\tChroot"), strings.Count(b, "\tChroot")), cmp.Compare(a, b))
+// blockWithoutLogin returns the settings for users to whom iwx has given neither a key nor a password. They only take
+// away: the directory of keys has no file for these users, and the administrator's AllowUsers still applies.
+func (s sshd) blockWithoutLogin() string {
+	return "\tAuthorizedKeysFile " + s.keys() + "/%u\n\tDisableForwarding yes\n"
 }
 
-// block returns the settings for the user of a site.
+// block returns the settings for a user who has a login. Users without a shell get only SFTP, in a chroot. The settings
+// override the administrator's, such as AllowUsers. No key in the home counts, since any page of the site can write there.
 func (s sshd) block(spec *site.Spec, password bool, start string) string {
 	text, methods := "\tPubkeyAuthentication yes\n\tAllowUsers *\n\tAllowGroups *\n\tAuthorizedKeysFile "+s.keys()+"/%u", ""
 	if password {
@@ -236,7 +304,7 @@ func (s sshd) block(spec *site.Spec, password bool, start string) string {
 		return text + "\n" + cmp.Or(methods, "\tAuthenticationMethods publickey\n") + "\tChrootDirectory " + s.at(path.Dir(spec.Dir)) + "/%u\n" +
 			"\tForceCommand internal-sftp -d /" + start + "\n\tDisableForwarding yes\n\tPermitTTY no\n"
 	}
-	text += " .ssh/authorized_keys\n" + methods
+	text += "\n" + methods
 	if spec.Localhost {
 		text += "\tSetEnv " + localhost.Variable + "=" + localhost.Setting(host.At(string(s))) + "\n"
 	}
@@ -257,10 +325,10 @@ func (s sshd) installed() bool {
 }
 
 // Check fails if users of sites could not log in by SFTP. The hint is a command that repairs it.
-func Check(ctx context.Context, root string) error { return sshd(root).check(ctx, "") }
+func Check(ctx context.Context, root string) error { return sshd(root).check(ctx, "", true) }
 
 // check is Check, with a user of a site if there is one.
-func (s sshd) check(ctx context.Context, user string) error {
+func (s sshd) check(ctx context.Context, user string, needsSFTP bool) error {
 	if !s.installed() {
 		return fault.New(fault.Failed, "sshd is not installed, so site users cannot log in with SFTP")
 	}
@@ -268,7 +336,7 @@ func (s sshd) check(ctx context.Context, user string) error {
 	if err != nil {
 		return err
 	}
-	return s.lacks(settings, user)
+	return s.lacks(settings, user, needsSFTP)
 }
 
 // settings has sshd test its configuration, and returns the effective settings for a user, or for root if
@@ -294,10 +362,10 @@ func (s sshd) effective(ctx context.Context, user string) (string, error) {
 	return "\n" + out, nil
 }
 
-// lacks fails if sshd does not read the file of iwx, or has no subsystem sftp. The hint is a command that
-// adds the missing line. settings is the output of sshd -T for user, who is a user of a site. If user is "",
+// lacks fails if sshd does not read the file of iwx, or needs the subsystem sftp and has none. The hint is a command
+// that adds the missing line. settings is the output of sshd -T for user, who is a user of a site. If user is "",
 // lacks looks for the Include line in sshd_config instead.
-func (s sshd) lacks(settings, user string) error {
+func (s sshd) lacks(settings, user string, needsSFTP bool) error {
 	missing := func(line, format string, args ...any) error {
 		// Insert the line at the top: further down it could be in a Match block, or come too late.
 		return fault.Hint(fault.New(fault.Failed, format, args...), "sed -i '1i %s' %s && systemctl reload sshd", line, s.config())
@@ -313,7 +381,7 @@ func (s sshd) lacks(settings, user string) error {
 	if !reads {
 		return missing("Include "+s.at("etc/ssh/sshd_config.d/*.conf"), "sshd does not read %s, which lets site users log in and confines them", s.included())
 	}
-	if !strings.Contains(settings, "\nsubsystem sftp ") {
+	if needsSFTP && !strings.Contains(settings, "\nsubsystem sftp ") {
 		// Users of sites have internal-sftp in any case. With it as the subsystem, users without a shell
 		// would have SFTP too, and read the whole server.
 		program := "internal-sftp"
@@ -329,11 +397,17 @@ func (s sshd) lacks(settings, user string) error {
 
 var include = input.Pattern(`(?mi)^\s*include\s.*sshd_config\.d/`)
 
+// pidFileIn returns the path of sshd's pid file, given the output of sshd -T.
+func pidFileIn(settings string) string {
+	_, rest, _ := strings.Cut(settings, "\npidfile ")
+	path, _, _ := strings.Cut(rest, "\n")
+	return path
+}
+
 // load has a running sshd reload if its included files have changed since it last loaded them, and waits
 // until it has. Connections stay open. settings is the output of sshd -T, which names the pid file.
 func (s sshd) load(ctx context.Context, settings string) error {
-	_, rest, _ := strings.Cut(settings, "\npidfile ")
-	pidFile, _, _ := strings.Cut(rest, "\n")
+	pidFile := pidFileIn(settings)
 	started, err := os.Stat(pidFile) // sshd writes it when it has loaded its configuration
 	pid, _ := host.ReadPID(pidFile)
 	if found, failed := process.Get(pid); err != nil || failed != nil || found.Name != "sshd" {

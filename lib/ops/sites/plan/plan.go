@@ -265,7 +265,7 @@ func (p *Plan) canLimitLogins(template string) bool {
 func (p *Plan) Put(s site.Site) error {
 	s.SetDir(s.Dir)
 	s.SetSettings(s.OwnSettings())
-	if s.Password != "" && s.Keys == nil { // sshd confines the user from now on, also once the password is gone
+	if s.Password != "" && s.Keys == nil { // Servers find the users with a login by their Keys.
 		s.Keys = []string{}
 	}
 	s.InForce = render.Limits(p.editor.Server, &s)

@@ -13,12 +13,14 @@ import (
 	"iwx/lib/lb/relay/relayhost"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/reload"
+	"iwx/lib/site"
 	"iwx/lib/site/hidepid"
 	"iwx/lib/site/localhost"
 	"iwx/lib/site/realip"
 	"iwx/lib/site/sftp"
 	"iwx/lib/site/siteitem"
 	"iwx/lib/state"
+	"iwx/lib/sys/lists"
 )
 
 // Appliers returns the appliers of the items that prepare a server for sites. turn may be nil, see reload.AskTurn.
@@ -76,10 +78,14 @@ func (a passwordApplier) allow(ctx context.Context, allowed bool) error {
 	if err := sftp.AllowPasswords(a.Root, allowed); err != nil {
 		return err
 	}
-	here, err := a.Store.SitesWithKeys(ctx)
+	here, err := a.Store.SitesHere(ctx)
 	if err != nil {
 		return err
 	}
-	_, err = sftp.Put(ctx, a.Root, state.Specs(here)) // iwx-site check repeats its warning
-	return err
+	specs := state.Specs(here)
+	_, err = sftp.Put(ctx, a.Root, specs) // iwx-site check repeats its warning
+	if err != nil || allowed {
+		return err
+	}
+	return sftp.EndSessions(ctx, a.Root, lists.Filter(specs, func(s site.Spec) bool { return s.Password != "" }))
 }
