@@ -120,16 +120,45 @@ func (c *Cluster) PortsInUse() []uint16 {
 	return append(ports, lists.Map(c.Balancing.Policies, func(p lb.Policy) uint16 { return p.Port })...)
 }
 
-// addFirewall closes the internal ports of a server. It comes first, so that it admits a new node before the exports do.
+// addFirewall closes the internal ports of a server, and port 25 to its sites. It comes first, so that it admits a new node
+// before the exports do.
 func (c *Cluster) addFirewall(profile *items, id string) {
-	if !c.Config.Cluster.Firewall || c.Sandboxed {
+	if c.Sandboxed {
 		return
 	}
-	spec := firewall.Spec{Ports: c.databasePort(), Allow: slices.Concat(c.ownAddresses(), conf.Prefixes(c.Config.Cluster.FirewallAllow))}
-	spec.Allow = append(spec.Allow, lists.Map(c.memberAddresses(), host.Single)...)
-	if c.Balancing.External {
-		spec.Allow = slices.Concat(spec.Allow, c.Config.LB.TrustedProxies(), c.Config.LB.Allowed())
+	isCurrent := c.HasRelay(id) // Earlier releases know only the whole firewall.
+	spec := firewall.Spec{Allow: c.admitted(), Ports: lb.ProxyPorts(c.Balancing.ProxiedServices(id))}
+	opensPorts := c.Config.Storage.Enabled || c.Config.Database.Server != "" || len(spec.Ports) > 0
+	switch {
+	case c.Config.Cluster.Firewall:
+		spec.Ports = append(c.databasePort(), spec.Ports...)
+		profile.add(converge.Make(firewall.Kind, "internal ports", spec))
+	case c.Config.Cluster.CloseOwnPorts && opensPorts && isCurrent:
+		spec.OwnOnly = true
+		spec.OwnDatabase = 3306 // MariaDB listens before database.server is set, and after that has moved elsewhere.
+		if ports := c.databasePort(); len(ports) > 0 {
+			spec.OwnDatabase = ports[0]
+		}
+		profile.add(converge.Make(firewall.Kind, "internal ports", spec))
 	}
-	spec.Ports = append(spec.Ports, lb.ProxyPorts(c.Balancing.ProxiedServices(id))...)
-	profile.add(converge.Make(firewall.Kind, "internal ports", spec))
+	if c.Config.Mail.BlockDirectSMTP && c.Sites && isCurrent {
+		profile.add(converge.Make(firewall.Kind, firewall.SMTPItem, firewall.SMTP{UIDs: c.siteUIDs(), Allow: c.allAddresses()}))
+	}
+}
+
+// admitted returns who may connect to the internal ports.
+func (c *Cluster) admitted() []netip.Prefix {
+	list := slices.Concat(c.ownAddresses(), conf.Prefixes(c.Config.Cluster.FirewallAllow), lists.Map(c.memberAddresses(), host.Single))
+	if c.Balancing.External {
+		list = slices.Concat(list, c.Config.LB.TrustedProxies(), c.Config.LB.Allowed())
+	}
+	return list
+}
+
+// allAddresses returns the addresses of the servers and the virtual IPs, with the public ones that stand for them.
+func (c *Cluster) allAddresses() []netip.Addr {
+	list := slices.Concat([]netip.Addr{c.ownAddress(), c.Identity.Manager.Addr()}, c.memberAddresses(), c.Balancing.Addrs())
+	list = append(list, c.Public(list...)...)
+	slices.SortFunc(list, netip.Addr.Compare)
+	return slices.Compact(list)
 }

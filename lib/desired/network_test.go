@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"iwx/lib/cluster"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 )
 
@@ -25,6 +27,44 @@ func TestPublic(t *testing.T) {
 		c.Config.Cluster.PublicAddresses = tt.setting
 		if got := lists.Join(c.ZoneValues("").Web, " ", netip.Addr.String); got != tt.want {
 			t.Errorf("%+v: got %s", tt, got)
+		}
+	}
+}
+
+// TestFirewallItems: each setting gives a server its rules, and a node of an earlier release only those that it knows.
+func TestFirewallItems(t *testing.T) {
+	const (
+		newCluster = "cluster.close_own_ports = true\nmail.block_direct_smtp = true\n"
+		allow      = `"allow":["10.0.0.1/32","10.0.0.2/32","10.0.0.3/32"]`
+		own        = `{"ports":null,` + allow + `,"own_only":true,"own_database":3306}`
+		whole      = `{"ports":[3307],` + allow + `}`
+		smtp       = `{"uids":"20000-29999","allow":["10.0.0.1","10.0.0.2","10.0.0.3","203.0.113.1"]}`
+	)
+	for _, tt := range []struct{ settings, node, want string }{
+		{"", "new", ""},
+		{newCluster, "new", own + smtp},
+		{newCluster, "old", ""},
+		{newCluster + "storage.enabled = false", "new", smtp},
+		{newCluster + "cluster.firewall = true\ndatabase.server = '10.0.0.1:3307'", "new", whole + smtp},
+		{newCluster + "cluster.firewall = true\ndatabase.server = '10.0.0.1:3307'", "old", whole},
+	} {
+		config, err := conf.Parse("iwx.toml", []byte("cluster.public_addresses = '10.0.0.1=203.0.113.1'\n"+tt.settings))
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := Cluster{Config: config, Sites: true, Identity: &cluster.Identity{Manager: netip.MustParseAddrPort("10.0.0.1:2480")}}
+		c.Members = []cluster.Registration{
+			{ID: "new", Membership: cluster.Member, Address: netip.MustParseAddr("10.0.0.2"), Protocol: cluster.Protocol, Network: &host.Network{}},
+			{ID: "old", Membership: cluster.Member, Address: netip.MustParseAddr("10.0.0.3"), Network: &host.Network{}},
+		}
+		var profile items
+		c.addFirewall(&profile, tt.node)
+		got := ""
+		for _, item := range profile.list {
+			got += string(item.Spec)
+		}
+		if got != tt.want || profile.err != nil {
+			t.Errorf("%s node with\n%s\ngot  %s\nwant %s\n%v", tt.node, tt.settings, got, tt.want, profile.err)
 		}
 	}
 }

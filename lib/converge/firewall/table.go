@@ -26,6 +26,7 @@ const (
 	Direct   Table = "iwx-direct"   // gets direct routing through ufw and firewalld
 	Marked   Table = "iwx-ipvs"     // sends HTTP and HTTPS to their common pool in IPVS
 	Banned   Table = "iwx-bans"     // blocks visitors
+	Outgoing Table = "iwx-smtp"     // keeps sites from port 25 of outside hosts
 )
 
 // revision returns the comment by which a version of the rules can be recognized.
@@ -65,7 +66,7 @@ func Explain(err error) error {
 
 // DeleteTables deletes all tables of this package, as far as it can.
 func DeleteTables(ctx context.Context) {
-	_, _ = Internal.Put(ctx, ""), Banned.Put(ctx, "")
+	_, _, _ = Internal.Put(ctx, ""), Banned.Put(ctx, ""), Outgoing.Put(ctx, "")
 	DeleteBalancerTables(ctx)
 }
 
@@ -92,6 +93,14 @@ func To(at netip.AddrPort) string {
 
 // Opening matches the first packet of a TCP connection.
 const Opening = "tcp flags & (syn | ack) == syn"
+
+// CheckKernel fails if the kernel would refuse this package's tables. It changes nothing.
+func CheckKernel(ctx context.Context) error {
+	cmd := command.Clean(ctx, "nft", "--check", "-f", "-")
+	cmd.Stdin = strings.NewReader("table inet iwx-test {\n" + SMTP{UIDs: "1-2"}.chains() + "}\n")
+	_, err := command.Capture(cmd)
+	return Explain(err)
+}
 
 // Installed reports whether this server has nft, without which Put fails.
 func Installed() bool {

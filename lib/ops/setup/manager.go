@@ -26,7 +26,10 @@ import (
 
 // ManagerSteps returns the steps that make this server the manager id.
 func (here *Host) ManagerSteps(id *cluster.Identity) []Step {
-	return []Step{here.stateStep(), here.MakeDirectories(), here.configStep(), here.keysStep(), here.engineStep(), here.managerStep(id), here.UnitStep(local.DaemonUnit, BackupTimer)}
+	return []Step{
+		here.nftablesStep(), here.stateStep(), here.MakeDirectories(), here.configStep(), here.firewallStep(), here.keysStep(),
+		here.engineStep(), here.managerStep(id), here.UnitStep(local.DaemonUnit, BackupTimer),
+	}
 }
 
 // NFSServerStep installs the NFS server on a new manager that will export the shares.

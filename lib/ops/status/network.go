@@ -28,9 +28,10 @@ func (r *inspection) reportNetwork() error {
 	if private != nil {
 		r.note(condition.KindAddresses, "private", "the internet cannot reach "+human.JoinAtMost(private, 4)+"; behind NAT, set cluster.public_addresses, see iwx-network(7)")
 	}
-	if anyPublic && !r.Config.Cluster.Firewall {
+	settings := r.Config.Cluster
+	if anyPublic && !settings.Firewall && (!settings.CloseOwnPorts || firewall.HasOtherNFS("")) {
 		exposed := "NFS"
-		if r.Uses.Databases {
+		if r.Uses.Databases && !settings.CloseOwnPorts {
 			exposed = "NFS and MariaDB"
 		}
 		r.note(condition.KindFirewall, "off", exposed+" may be open to the internet: iwx-cluster-setup enable firewall")

@@ -45,7 +45,8 @@ type Cluster struct {
 	Port int `toml:"port" scope:"cluster" default:"2480" min:"1" max:"65535" doc:"TCP port of the manager's API on the quorum IP. It must be the same on every server. To change it after setup, use iwx-cluster-setup quorum-ip --port."`
 
 	PublicAddresses string `toml:"public_addresses" scope:"cluster" default:"" rule:"mappings" doc:"Space-separated pairs such as 10.0.0.1=203.0.113.1: a server's cluster address or a virtual IP, and an address to publish for it. Set this behind NAT. Without a pair, a server's public addresses are those of its default routes. See iwx-network(7)."`
-	Firewall        bool   `toml:"firewall" scope:"cluster" default:"false" doc:"Close the ports of rpcbind, NFS, MariaDB and the relays to hosts outside the cluster. iwx-cluster-setup enable firewall sets this. See FIREWALL in iwx-network(7)."`
+	CloseOwnPorts   bool   `toml:"close_own_ports" scope:"cluster" default:"false" doc:"Close the ports that iwx itself has opened to hosts outside the cluster: those of rpcbind, NFS, MariaDB and the relays. Setting up a new cluster turns this on. See FIREWALL in iwx-network(7)."`
+	Firewall        bool   `toml:"firewall" scope:"cluster" default:"false" doc:"Close those ports on every server, even where you have opened them yourself. iwx-cluster-setup enable firewall sets this."`
 	FirewallAllow   string `toml:"firewall_allow" scope:"cluster" default:"" rule:"prefixes" doc:"Space-separated addresses and networks that may also connect to those ports."`
 
 	RestartTime time.Duration `toml:"restart_time" scope:"server" default:"40s" min:"2s" max:"5m" doc:"How long a service may be down before it counts as a problem. Raise it on a server where restarts take longer."`
@@ -219,7 +220,8 @@ type Mail struct {
 	ExpireJunk  time.Duration `toml:"expire_junk" scope:"cluster" default:"0" min:"0" max:"3650d" doc:"Delete mail this long after it was put into an account's Junk folder. 0 keeps it."`
 	ExpireTrash time.Duration `toml:"expire_trash" scope:"cluster" default:"0" min:"0" max:"3650d" doc:"Delete mail this long after it was put into an account's Trash folder. 0 keeps it."`
 
-	SendmailOnly bool `toml:"sendmail_only" scope:"cluster" default:"false" doc:"Force site programs to send mail through sendmail(1) by blocking their connections to ports 25, 465 and 587 on any host. This also blocks webmail that sends by SMTP. It takes effect once a domain has mailboxes, and requires nft(8) on all servers."`
+	BlockDirectSMTP bool `toml:"block_direct_smtp" scope:"cluster" default:"false" doc:"Block connections from site programs to port 25 of hosts outside the cluster, which would bypass the limits and sender checks. Ports 465 and 587 stay open. Setting up a new cluster turns this on. It requires nft(8) on all servers."`
+	SendmailOnly    bool `toml:"sendmail_only" scope:"cluster" default:"false" doc:"Force site programs to send mail through sendmail(1) by blocking their connections to ports 25, 465 and 587 on any host. This also blocks webmail that sends by SMTP. It takes effect once a domain has mailboxes, and requires nft(8) on all servers."`
 
 	AccountHourly int      `toml:"account_hourly" scope:"cluster" default:"-1" min:"-1" max:"1000000" doc:"Maximum recipients per hour for each account. Further mail is held. 0 disables the limit. -1 means 500, but in a cluster that hosted mail before this setting existed, it only raises an alert; see iwx-upgrade(7)."`
 	MessageMiB    int      `toml:"message_mib" scope:"cluster" default:"50" min:"1" max:"1024" doc:"Maximum size of a message in MiB. Encoding adds a third to the size of attachments."`

@@ -36,8 +36,8 @@ apt-get -q -y --fix-broken --no-remove --no-install-recommends -o DPkg::Lock::Ti
 	dnf = `LC_ALL=C dnf -y install `
 )
 
-// InstallIWX gives the server this one's version of iwx and the NFS client, unless it has them. file is the
-// package to send. Without one, a Debian package is rebuilt from this server's installed files, and an RPM package is
+// InstallIWX gives the server this one's version of iwx, the NFS client and nftables, unless it has them. file is
+// the package to send. Without one, a Debian package is rebuilt from this server's installed files, and an RPM package is
 // taken from the other server's repositories, since rpm(8) cannot rebuild one.
 func (s *Server) InstallIWX(file string) error {
 	if s.version == suite.Version && host.At(s.root).Sandboxed() { // the packages would be those of the machine
@@ -52,7 +52,7 @@ func (s *Server) InstallIWX(file string) error {
 	hint := "fix the cause, then run this command again"
 	switch {
 	case s.version == suite.Version: // an earlier run may have ended before all was configured
-		script, name = `if command -v mount.nfs && [ -z "$(dpkg --audit 2>/dev/null)" ]; then exit; fi`+"\n"+script, ""
+		script, name = `if command -v mount.nfs && command -v nft && [ -z "$(dpkg --audit 2>/dev/null)" ]; then exit; fi`+"\n"+script, ""
 	case file != "":
 		f, err := os.Open(file)
 		if err != nil {
@@ -77,7 +77,8 @@ func (s *Server) InstallIWX(file string) error {
 	if stdin != nil {
 		stdin = &counter{Reader: stdin, ctx: s.ctx}
 	}
-	_, err := s.output(begin+script+name+" "+strings.Join(family.Packages(host.NFSClient), " "), stdin)
+	needed := append(family.Packages(host.NFSClient), family.Packages(host.NFTables)...)
+	_, err := s.output(begin+script+name+" "+strings.Join(needed, " "), stdin)
 	if done(); err != nil {
 		if fault.CodeOf(err) == fault.Failed && s.ctx.Err() == nil {
 			err = fault.Hint(fault.Errorf("cannot install iwx %w", err), "%s", hint)

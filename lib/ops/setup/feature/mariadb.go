@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/converge/firewall"
 	"iwx/lib/ops/setup/installer"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
@@ -28,7 +29,7 @@ import (
 func mariaDBSettings(machineID []byte, memory uint64) []string {
 	const perGiB, fewest, most = 100, 300, 2000 // MariaDB's default of 151 is five busy sites on three servers
 	return []string{
-		"bind_address = *",
+		firewall.OpensMariaDB,
 		"skip_name_resolve",
 		fmt.Sprint("max_connections = ", min(max(memory*perGiB>>30, fewest), most)),
 		fmt.Sprint("server_id = ", max(crc32.ChecksumIEEE(machineID)>>1, 3)), // 1 and 2 are common choices by hand
@@ -116,8 +117,8 @@ func (i *Installer) mariaDBSteps() []installer.Step {
 			} else {
 				text = append(text, "\n[mysqld]\n"...) // the file may end in another group
 			}
-			if slices.Contains(lines, "bind_address = *") {
-				i.ui.Notef("MariaDB will listen on all addresses: the feature firewall closes port 3306 to the internet")
+			if slices.Contains(lines, firewall.OpensMariaDB) {
+				i.ui.Notef("MariaDB will listen on all addresses: see FIREWALL in iwx-network(7) for who can connect")
 			}
 			if err := i.needsRestart(unit); err != nil {
 				return err
