@@ -54,6 +54,7 @@
 //	mail ROOT ADDR       start a dovecot and a postfix
 //	freshmail ROOT ADDRS  the same, for iwx-mail to configure
 //	rspamd ROOT ADDR     start a rspamd with the configuration below ROOT; further arguments enable built-in modules
+//	! rspamd ROOT        end the milter that accepts all mail there in its place, so that rspamd is down
 //	formerimap ROOT ADDR SETTINGS  start an IMAP server to import from
 //	mariadbd ROOT ADDR [OPTION...]  start an empty MariaDB
 //	database-ip ADDR ROOT ADDR...  pass connections for MariaDB on to whichever of these servers is the manager

@@ -77,6 +77,7 @@ func freshMail(ts *testscript.TestScript, neg bool, args []string) {
 	if out, err := exec.Command("postfix", "-c", config, "check").CombinedOutput(); err != nil {
 		ts.Fatalf("postfix: %v\n%s", err, out)
 	}
+	startStandIn(ts, root)
 	showLog(ts, filepath.Join(root, "var/log/mail.log"))
 	showLog(ts, filepath.Join(root, "var/log/dovecot.log"))
 	service(ts, root, addr+":143", exec.Command("dovecot", "-F", "-c", filepath.Join(root, "etc/dovecot/dovecot.conf")))
@@ -86,11 +87,15 @@ func freshMail(ts *testscript.TestScript, neg bool, args []string) {
 // rspamd runs a rspamd with the configuration of the distribution, and that below a root directory. It asks only a
 // name server at its address, where a script may have one.
 func rspamd(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) < 2 {
-		ts.Fatalf("usage: rspamd ROOT ADDR [MODULE...]")
+	if neg && len(args) != 1 || !neg && len(args) < 2 {
+		ts.Fatalf("usage: rspamd ROOT ADDR [MODULE...] | ! rspamd ROOT")
+	}
+	root := ts.MkAbs(args[0])
+	endStandIn(ts, root)
+	if neg {
+		return
 	}
 	filters := strings.Join(append([]string{"dkim"}, args[2:]...), ",") // The other built-in modules slow down its start.
-	root := ts.MkAbs(args[0])
 	layOut(ts, args, "etc/rspamd/override.d/options.inc", "dns {\n  nameserver = [\"ADDR:53\"];\n}\nfilters = \""+filters+"\";\nurl_tld = \"ROOT/run/rspamd/suffixes\";\ndisable_hyperscan = true;\ncontrol_socket = \"ROOT/run/rspamd/control mode=0600\";\n", "run/rspamd")
 	layOut(ts, args, "run/rspamd/suffixes", "example\norg\n")                           // it would compile all of them for a minute
 	for _, module := range []string{"asn", "fuzzy_check", "phishing", "rbl", "surbl"} { // they ask servers elsewhere
@@ -110,7 +115,7 @@ func rspamd(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	dir := filepath.Join(root, "run/rspamd")
 	ts.Check(os.Chown(dir, uid, 0))
-	service(ts, root, filepath.Join(root, "spool/iwx-milter/socket"), exec.Command("rspamd", "-f", "-c", "/etc/rspamd/rspamd.conf", "-u", "_rspamd", "-g", "_rspamd",
+	service(ts, root, milterSocket(root), exec.Command("rspamd", "-f", "-c", "/etc/rspamd/rspamd.conf", "-u", "_rspamd", "-g", "_rspamd",
 		"--var=LOCAL_CONFDIR="+filepath.Join(root, "etc/rspamd"), "--var=DBDIR="+dir, "--var=RUNDIR="+dir, "--var=LOGDIR="+dir))
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -171,6 +172,7 @@ func setup(env *testscript.Env) error {
 	env.Setenv("NO_COLOR", "1")
 	env.Setenv("GORACE", raceOptions)
 	env.Values[daemons{}] = map[string]*exec.Cmd{}
+	env.Values[standIns{}] = map[string]net.Listener{}
 	env.Values[sites{}] = map[string]*site{}
 	env.Values[visitors{}] = &crowd{}
 	env.Values[logsKey{}] = &logs{failed: env.T().(interface{ Failed() bool }).Failed}

@@ -40,8 +40,12 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	if err != nil {
 		return "", err
 	}
+	milters, err := s.miltersChanged(ctx)
+	if err != nil {
+		return "", err
+	}
 	is, _ := atomicfile.ReadText(s.config())
-	if len(settings) > 0 || is != DovecotConf(s.Places, s.spec, s.dovecot) || len(s.filterFiles()) > 0 {
+	if len(settings) > 0 || milters || is != DovecotConf(s.Places, s.spec, s.dovecot) || len(s.filterFiles()) > 0 {
 		return "configure Dovecot and Postfix for the cluster's mail", nil
 	}
 	if digest, _ := atomicfile.ReadText(s.applied()); digest != item.Digest() || s.grantsChanged(ctx) {
@@ -168,9 +172,9 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	return errors.Join(companions, closeSMTP(ctx, s.spec.SendmailOnly), s.guardProxy(ctx, s.spec.Proxy), a.startFailed(ctx))
 }
 
-// routes returns the lines of the tables that decide whether mail stays here, leaves or is discarded.
+// routes returns the lines of the tables that decide whether mail stays here, leaves, waits or is discarded.
 func (p Places) routes() (lines []string) {
-	for _, name := range []string{smartHost, "domains", "transport", loops} {
+	for _, name := range []string{smartHost, "domains", "transport", loops, strictForAll} {
 		text, _ := atomicfile.ReadText(p.Table(name))
 		lines = slices.AppendSeq(lines, strings.Lines(text))
 	}

@@ -120,7 +120,8 @@ func TestTables(t *testing.T) {
 			t.Errorf("%s:\n%s", name, tables[name])
 		}
 	}
-	if direct := (Places{}).Tables(directory(), node(), nil, false)["transport"]; direct != "ops@elsewhere.example iwx-direct:\n" {
+	const alertRoutes = "ann@example.org relay:[192.0.2.1]:25,[192.0.2.1]:2485\nops@elsewhere.example iwx-direct:\n"
+	if direct := (Places{}).Tables(directory(), node(), nil, false)["transport"]; direct != alertRoutes {
 		t.Errorf("past the manager:\n%s", direct)
 	}
 	if here := (Places{}).Tables(directory(), node(), []string{"web1.example", "localhost"}, false)["here"]; here != "localhost OK\nweb1.example OK\n" {

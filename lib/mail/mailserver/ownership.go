@@ -142,7 +142,8 @@ func (s *server) ownServices(master cfFile) []string {
 	services := MasterCF(s.Places, s.spec, s.tables, s.srs, s.filter)
 	return lists.Filter(master.keys(), func(key string) bool {
 		entry := cfFile{}.with(key, master).String()
-		return services[key] != "" || strings.HasPrefix(key, "iwx-") || strings.Contains(entry, "mail_name="+submissionName)
+		isListener := strings.Contains(entry, "mail_name="+submissionName) || strings.Contains(entry, fallbackName)
+		return services[key] != "" || strings.HasPrefix(key, "iwx-") || isListener
 	})
 }
 

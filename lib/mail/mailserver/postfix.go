@@ -117,18 +117,6 @@ func (s *Spec) relayhost() string {
 // messageSize returns the size limit of a message in bytes.
 func (s *Spec) messageSize() int64 { return int64(cmp.Or(s.MessageMiB, 50)) << 20 }
 
-// milter is the entry of smtpd_milters for rspamd. While rspamd does not answer, mail passes unsigned, until Check
-// notices and has it restarted.
-const milter = "{ unix:" + milterSocket + ", default_action=accept }"
-
-// strictMilter replaces milter after a takeover, see justPromoted. While rspamd does not answer, mail is deferred.
-const strictMilter = "{ unix:" + milterSocket + ", default_action=tempfail }"
-
-// formerMilter returns the entry that earlier versions made.
-func (s *Spec) formerMilter() string {
-	return "{ inet:" + netip.AddrPortFrom(s.loopback(), 11332).String() + ", default_action=accept }"
-}
-
 // replacement is a setting that iwx changes only while it has a certain value. Any other is the administrator's choice.
 type replacement struct{ name, is, by string }
 
@@ -178,10 +166,11 @@ const managerTimeouts = " -o smtp_starttls_timeout=60s -o smtp_mail_timeout=60s 
 
 // MasterCF returns the entries of master.cf that iwx manages, by name. filter says whether rspamd is installed.
 func MasterCF(p Places, s *Spec, kind string, srs, filter bool) map[string]string {
-	entries := submissionEntries(s)
+	entries := submissionEntries(p, s)
 	maps.Copy(entries, smartHostEntries(kind+":"+p.Table(smartHost)))
 	entries[userService+"/unix"] = userService + " unix - n n - 0 spawn -o command_time_limit=30d user=nobody argv=/bin/sh " + p.userScript()
-	quoteNames := " -o header_checks=regexp:" + p.Table("names") + " -o mime_header_checks= -o nested_header_checks= -o body_checks="
+	quoteNames := " -o header_checks=regexp:" + p.Table("names")
+	const noOtherChecks = " -o mime_header_checks= -o nested_header_checks= -o body_checks="
 	if !s.HasMailboxes {
 		// Postfix bounces mail if the server at port 25 has its own name, and often all servers have the same one.
 		const rename = " -o myhostname=node.iwx.invalid"
@@ -189,7 +178,7 @@ func MasterCF(p Places, s *Spec, kind string, srs, filter bool) map[string]strin
 			rename + internalHop + managerTimeouts
 
 		entries["pickup/unix"] = "pickup unix n - n 60 1 pickup -o cleanup_service_name=iwx-cleanup"
-		entries["iwx-cleanup/unix"] = "iwx-cleanup unix n - n - 0 cleanup" + quoteNames
+		entries["iwx-cleanup/unix"] = "iwx-cleanup unix n - n - 0 cleanup" + quoteNames + noOtherChecks
 
 		// If this server may not connect to others, the manager can still send the message.
 		entries[direct+"/unix"] = direct + " unix - - n - - smtp -o smtp_tls_security_level=may -o smtp_helo_name=" + p.Hostname + rename + " -o smtp_fallback_relay=" + s.relayhost()
@@ -201,8 +190,11 @@ func MasterCF(p Places, s *Spec, kind string, srs, filter bool) map[string]strin
 	// afterwards, once: copies, aliases and the settings for outgoing mail.
 	at := s.loopback().String()
 	const noCopies = " -o always_bcc= -o sender_bcc_maps= -o recipient_bcc_maps="
-	entries["pickup/unix"] = "pickup unix n - n 60 1 pickup -o cleanup_service_name=iwx-cleanup -o content_filter=iwx:[" + at + "]:587 -o receive_override_options=no_milters"
-	entries["iwx-cleanup/unix"] = "iwx-cleanup unix n - n - 0 cleanup -o virtual_alias_maps=" + noCopies + quoteNames
+	entries["pickup/unix"] = "pickup unix n - n 60 1 pickup -o cleanup_service_name=iwx-cleanup -o content_filter=" + s.rootRoute() +
+		" -o receive_override_options=no_milters"
+	entries["iwx-cleanup/unix"] = "iwx-cleanup unix n - n - 0 cleanup -o virtual_alias_maps=" + noCopies +
+		quoteNames + ",regexp:" + p.Table("programs") + noOtherChecks
+	maps.Copy(entries, fallbackEntries(s))
 	hop := " unix - - n - - smtp -o syslog_name=" + ownHop + " -o smtp_bind_address=" + at +
 		" -o smtp_tls_wrappermode=no -o smtp_generic_maps= -o smtp_header_checks=" + internalHop
 
@@ -233,10 +225,10 @@ func MasterCF(p Places, s *Spec, kind string, srs, filter bool) map[string]strin
 }
 
 // submissionEntries returns the entries of master.cf for mail clients, which log in.
-func submissionEntries(s *Spec) map[string]string {
-	at := []string{""}
-	if s.alike() {
-		at = lists.Map(s.Listen, func(addr netip.Addr) string { return addr.String() + ":" })
+func submissionEntries(p Places, s *Spec) map[string]string {
+	milters := ""
+	if s.HasMailboxes {
+		milters = " -o smtpd_milter_maps=cidr:" + p.Table(strictForAll)
 	}
 	entries := map[string]string{}
 	for name, tls := range map[string]string{"submission": "smtpd_tls_security_level=encrypt", "submissions": "smtpd_tls_wrappermode=yes"} {
@@ -246,9 +238,9 @@ func submissionEntries(s *Spec) map[string]string {
 			trusted = "permit_mynetworks,"
 			others = "defer -o milter_macro_defaults=auth_authen=node -o mynetworks=" + strings.ReplaceAll(networks(s.Local), " ", ",")
 		}
-		for _, at := range at {
+		for _, at := range s.listenPrefixes() {
 			entries[at+name+"/inet"] = at + name + " inet n - n - - smtpd -o syslog_name=postfix/" + name + " -o " + tls + " -o smtpd_tls_ask_ccert=no -o smtpd_sasl_auth_enable=yes" +
-				" -o mail_name=" + submissionName +
+				" -o mail_name=" + submissionName + milters +
 				" -o local_header_rewrite_clients=permit_inet_interfaces,permit_sasl_authenticated" + // adds a missing Message-ID and Date
 				" -o smtpd_delay_reject=no -o smtpd_client_restrictions=" + askUser + " -o " + checkSender + "=" + askTwice + // see smtp-user.sh
 				" -o smtpd_helo_restrictions= -o smtpd_sender_restrictions= -o smtpd_recipient_restrictions=" +
@@ -256,6 +248,14 @@ func submissionEntries(s *Spec) map[string]string {
 		}
 	}
 	return entries
+}
+
+// listenPrefixes returns what precedes the port in the names of the entries of master.cf that listen at one.
+func (s *Spec) listenPrefixes() []string {
+	if !s.alike() {
+		return []string{""}
+	}
+	return lists.Map(s.Listen, func(addr netip.Addr) string { return addr.String() + ":" })
 }
 
 // submissionName marks the Received lines that have a mail client's address and login, which recipients do not get.

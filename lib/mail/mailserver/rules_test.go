@@ -116,7 +116,8 @@ func TestServedNames(t *testing.T) {
 func TestAlertRoute(t *testing.T) {
 	d := directory()
 	d.SmartHost = &mail.SmartHost{Host: "smtp.example.net", Port: "465", User: "u", Password: "p"}
-	if got := (Places{}).Tables(d, node(), nil, false)["transport"]; got != "ops@elsewhere.example iwx-smtps:[smtp.example.net]:465\n" {
+	const want = "ann@example.org relay:[192.0.2.1]:25,[192.0.2.1]:2485\nops@elsewhere.example iwx-smtps:[smtp.example.net]:465\n"
+	if got := (Places{}).Tables(d, node(), nil, false)["transport"]; got != want {
 		t.Errorf("got %s", got)
 	}
 }

@@ -209,14 +209,6 @@ const anySender = "static:*"
 // sharedSetting is a setting that has a value of iwx beside those of the administrator.
 type sharedSetting struct{ name, own string }
 
-// milter returns this server's entry in the lists of milters.
-func (s *server) milter() string {
-	if s.justPromoted() {
-		return strictMilter
-	}
-	return milter
-}
-
 func (s *server) sharedSettings() []sharedSetting {
 	table := func(name string) string { return s.tables + ":" + s.Table(name) }
 	settings := []sharedSetting{
@@ -233,6 +225,7 @@ func (s *server) sharedSettings() []sharedSetting {
 	return append(settings, []sharedSetting{
 		{"transport_maps", table("transport")},
 		{"alias_maps", table("forwards")},
+		{"smtpd_milter_maps", "cidr:" + s.Table(strictForServers)},
 		{"milter_header_checks", "regexp:" + s.Table("filtered")},
 		{"smtp_header_checks", "regexp:" + s.Table("outgoing")},
 		{"smtp_delivery_status_filter", "regexp:" + s.Table(loops)},
@@ -260,7 +253,7 @@ func (s *server) shared(ctx context.Context) (list []string, err error) {
 		switch {
 		case !known:
 			continue
-		case setting.name == "transport_maps", setting.name == "local_login_sender_maps":
+		case setting.name == "transport_maps", setting.name == "local_login_sender_maps", setting.name == "smtpd_milter_maps":
 			value = strings.TrimSpace(setting.own + " " + others) // the first one wins
 		case setting.own == s.milter() && !s.filter:
 			value = others

@@ -135,9 +135,12 @@ func (b *addressBook) behindPostmaster() map[string]bool {
 func (t tables) addRoutes(b *addressBook, s *Spec) {
 	if !s.HasMailboxes {
 		for _, domain := range b.Domains {
-			t.add("domains", domain, fmt.Sprintf("FILTER relay:[%s]:25", s.Manager)) // see nodeCF
+			t.add("domains", domain, "FILTER "+s.inboundRoute()) // see nodeCF
 		}
-		_, outside := b.split(s.Alerts)
+		inside, outside := b.split(s.Alerts)
+		for _, address := range inside {
+			t.add("transport", address, s.inboundRoute())
+		}
 		route := direct + ":"
 		if h := b.SmartHost; h != nil && h.User != "" { // Without a login, it may know only the manager's address.
 			route = smartHostRoute(h)
@@ -297,6 +300,9 @@ func (s *server) patterns(d *mail.Directory, postfix uint32) map[string]string {
 
 		// Web forms write "From: Doe, Ann <ann@example.org>". Postfix would take Doe for a user, and nobody would sign it.
 		"names": `/^(From|Reply-To):[[:space:]]*([^"<>@()\\?]*,[^"<>@()\\?]*[^"<>@()\\?[:space:]])[[:space:]]*(<[^<>]*>)[[:space:]]*$/ REPLACE $1: "$2" $3` + "\n",
+
+		// Only root's mail keeps rootRoute. A sender can add such lines, but cannot remove the one that Postfix writes.
+		"programs": "/^Received: by .*from userid [1-9]/ FILTER " + s.spec.programRoute() + "\n",
 
 		// postsuper -r adds this line. The manager would take the message for that of a daemon, and sign it.
 		"requeued": fmt.Sprintf(`/^Received: by [^ ]+ \([^()]*, from userid %d\)/ IGNORE`+"\n", postfix),

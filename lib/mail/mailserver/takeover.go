@@ -76,11 +76,11 @@ func Stop(ctx context.Context) error {
 // promoted returns the file whose time says when this server, a former node, got the manager's mail settings.
 func (p Places) promoted() string { return filepath.Join(p.Postfix, "iwx/promoted") }
 
-// filterGrace is how long mail waits for rspamd after a takeover.
+// filterGrace is how long incoming mail waits for rspamd after a takeover.
 const filterGrace = 5 * time.Minute
 
 // justPromoted reports whether this server became the manager within filterGrace. rspamd restarts then, just as the nodes
-// pass on the mail that they have queued, which must not go out unsigned or unchecked.
+// pass on the mail that they have queued, which would otherwise all miss the spam filter.
 func (p Places) justPromoted() bool {
 	info, err := os.Stat(p.promoted())
 	return err == nil && wait.FileAge(info.ModTime()) < filterGrace

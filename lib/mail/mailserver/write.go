@@ -32,6 +32,9 @@ func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
 			return err
 		}
 	}
+	if err := s.writeMilters(ctx); err != nil {
+		return err
+	}
 	var grants string
 	d.PostfixGrants, grants = s.readGrants(ctx, grantees(d))
 	if err := writeIfChanged(s.staleGrants(), newAddressBook(d).staleGrants(), 0o600); err != nil {
