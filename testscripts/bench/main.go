@@ -31,10 +31,12 @@ import (
 	"strconv"
 	"time"
 
+	"iwx/lib/ops/sites/render"
 	"iwx/testscripts/fixtures/load"
 )
 
 func main() {
+	os.Setenv(render.LimitedInTests, "1")
 	if err := run(os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)

@@ -11,6 +11,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/ops/sites/render"
 	"iwx/lib/sys/flock"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/process"
@@ -44,6 +45,7 @@ func start(ts *testscript.TestScript, neg bool, args []string) {
 	cmd.Dir, cmd.Stdout, cmd.Stderr = root, log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // a node of a killed test would go on asking for its manager
 	cmd.Env = []string{"PATH=" + ts.Getenv("PATH"), "HOME=/no-home", "TMPDIR=" + ts.Getenv("TMPDIR"), "TZ=UTC", "GORACE=" + raceOptions, "SSL_CERT_FILE=" + ts.Getenv("SSL_CERT_FILE")}
+	cmd.Env = append(cmd.Env, render.LimitedInTests+"="+ts.Getenv(render.LimitedInTests))
 	ts.Check(cmd.Start())
 	started, err := process.Get(cmd.Process.Pid)
 	ts.Check(err)

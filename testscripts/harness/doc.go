@@ -9,7 +9,9 @@
 //	$M $W1 $W2 $W3     root directories: manager, nodes web1, web2, web3
 //	$WAIT              how long to wait for an event, for --wait-timeout
 //
-// and these commands beside the tools and testscript's own:
+// New sites get --htaccess limited. A script that empties $IWX_TEST_LIMITED gets the real default.
+//
+// It has these commands beside the tools and testscript's own:
 //
 //	exits CODE CMD...    run a command, and expect this exit code; output as with exec
 //	settle [ROOT] [NODE[=STATE]...]  wait until the cluster has settled, see settle.go

@@ -13,6 +13,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"iwx/lib/ops/sites/render"
 	"iwx/lib/sys/testenv"
 )
 
@@ -168,6 +169,7 @@ func setup(env *testscript.Env) error {
 	env.Setenv("IWX_WEB_REQUESTS", os.Getenv("IWX_WEB_REQUESTS"))
 	env.Setenv("IWX_MYSQL", os.Getenv("IWX_MYSQL"))
 	env.Setenv("GOGC", os.Getenv("GOGC"))
+	env.Setenv(render.LimitedInTests, "1")
 	env.Setenv("TZ", "UTC")
 	env.Setenv("NO_COLOR", "1")
 	env.Setenv("GORACE", raceOptions)

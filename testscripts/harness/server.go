@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"iwx/lib/ops/sites/render"
 	"iwx/lib/sys/testenv"
 )
 
@@ -36,7 +37,7 @@ func (s Server) Run(stdin, tool string, args ...string) (stdout string) {
 // Command prepares a tool to run on the server.
 func (s Server) Command(tool string, args ...string) *exec.Cmd {
 	cmd := exec.Command(tool, append([]string{"--root", s.Root}, args...)...)
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "TMPDIR=" + s.T.TempDir(), "GORACE=" + raceOptions}
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "TMPDIR=" + s.T.TempDir(), "GORACE=" + raceOptions, render.LimitedInTests + "=1"}
 	return cmd
 }
 

@@ -139,7 +139,7 @@ func (l *Lab) writeSeat() error {
 		filepath.Join(l.bin(), "lbcompare"): "#!/bin/sh\nexec " + self + ` lbcompare "$@"` + "\n",
 		filepath.Join(l.bin(), "client"):    "#!/bin/sh\n# client COMMAND...\ncommand -v \"$1\" >/dev/null || exit 127\n" + inside + ` "$@"` + "\n",
 		filepath.Join(l.bin(), "on"): "#!/bin/bash\n# on SERVER COMMAND...\nserver=$1\nshift\n" +
-			inside + " ssh -F " + l.login() + ` "$server" -- "${@@Q}"` + "\n",
+			inside + " ssh -F " + l.login() + ` "$server" -- "` + limitedSites + `" "${@@Q}"` + "\n",
 	} {
 		if err := os.WriteFile(name, []byte(text), 0o755); err != nil {
 			return err

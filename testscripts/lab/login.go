@@ -15,6 +15,8 @@ import (
 
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/sys/unix"
+
+	"iwx/lib/ops/sites/render"
 )
 
 // Command is a program to run on a server, which gets the arguments unchanged.
@@ -28,6 +30,9 @@ type Command struct {
 type exited int
 
 func (e exited) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
+
+// limitedSites precedes each command on a server. New sites get --htaccess limited, unless a script has enabled web.
+const limitedSites = "export " + render.LimitedInTests + "=1; "
 
 // overLogin runs a command over the server's connection, from the lab's own process: a script runs
 // hundreds, and starting ssh(1) takes as long as a command. If the context ends, the command goes
@@ -54,7 +59,7 @@ func overLogin(ctx context.Context, s *Server, c Command) error {
 	if c.Stdin == nil {
 		run.Stdin = bytes.NewReader(nil)
 	}
-	err = run.Run(strings.Join(quoteAll(c.Args), " "))
+	err = run.Run(limitedSites + strings.Join(quoteAll(c.Args), " "))
 	var exit *ssh.ExitError
 	switch {
 	case ctx.Err() != nil:

@@ -72,7 +72,8 @@ func CheckApache(root string) error {
 		return err
 	}
 	if err := sandbox.Check(); err != nil {
-		return fault.Hint(fault.New(fault.Failed, "--htaccess own cannot isolate the site on this server: %w", err), "allow mount and network namespaces in this container, or use --htaccess limited")
+		return fault.Hint(fault.New(fault.Failed, "--htaccess own cannot isolate the site on this server: %w", err),
+			"allow mount and network namespaces in this container, or use nginx and --htaccess limited; see iwx-limits(7)")
 	}
 	return nil
 }

@@ -152,7 +152,7 @@ type Site struct {
 	ReloadGrace    time.Duration `toml:"reload_grace" scope:"server" default:"1m" min:"1s" max:"10m" doc:"How long a WebSocket, event stream or slow request is safe after a reload, if the web server has too many old processes. Further reloads wait that long. See iwx-vhosts(7)."`
 	Home           string        `toml:"home" scope:"cluster" default:"" rule:"share" doc:"Parent directory of the site homes. It must be on a share. If empty, the directory home in the first share is used."`
 
-	Htaccess string `toml:"htaccess" scope:"cluster" default:"limited" enum:"limited,own" doc:"The --htaccess value of new and imported sites. With own, each site gets its own Apache, and all .htaccess rules work. If this key is unset, iwx-cluster-setup enable web sets it to own. See iwx-htaccess(7)."`
+	Htaccess string `toml:"htaccess" scope:"cluster" default:"auto" enum:"auto,limited,own" doc:"The --htaccess value of new and imported sites. With own, each site gets its own Apache, and all .htaccess rules work. auto means own, but limited with nginx or a template that does not support own. If this key is unset, iwx-cluster-setup enable web sets it to own. See iwx-htaccess(7)."`
 
 	SFTPPasswords bool `toml:"sftp_passwords" scope:"cluster" default:"false" doc:"Let site users log in with the password that iwx-site password has set. This adds two lines to /etc/pam.d/sshd on every server. See iwx-site-files(7)."`
 

@@ -34,7 +34,7 @@ func TestDefaults(t *testing.T) {
 		Backup:  Backup{Keep: 7, KeepHourly: 24, KeepDaily: 14, KeepWeekly: 8, SkipCaches: true, Timeout: 10 * time.Minute},
 		Standby: Standby{Interval: 5 * time.Minute, Directory: "/srv/iwx-mirror", FenceTimeout: 2 * time.Minute, FailoverDelay: 3 * time.Minute, FailoverPort: 2484, DrainTimeout: 5 * time.Second, OnShutdown: "none", Continuous: true},
 		LB:      LB{EndpointPort: 2481, ClientAddress: true, PathTest: true},
-		Site:    Site{UIDRange: "20000-29999", ReloadInterval: 5 * time.Second, ReloadGrace: time.Minute, Htaccess: "limited", MemoryPercent: 50, IdleStop: 15 * time.Minute, CacheMemory: "512M"},
+		Site:    Site{UIDRange: "20000-29999", ReloadInterval: 5 * time.Second, ReloadGrace: time.Minute, Htaccess: "auto", MemoryPercent: 50, IdleStop: 15 * time.Minute, CacheMemory: "512M"},
 		ACME:    ACME{Directory: "https://acme-v02.api.letsencrypt.org/directory"},
 		PHP:     PHP{MaxChildren: 10, Sessions: "files"},
 		Mail:    Mail{SiteHourly: 200, AccountHourly: -1, MessageMiB: 50},

@@ -72,7 +72,9 @@ func (v *importVerb) Run(c *cli.Context) error {
 	if editor.Web == nil {
 		return fault.New(fault.Usage, `no virtual hosts to import: site.web_server is "none"`)
 	}
-	v.Htaccess = cmp.Or(v.Htaccess, editor.Config.Site.Htaccess)
+	if v.Htaccess == "" && render.DefaultsToOwn(server, editor.Web, v.Template) {
+		v.Htaccess = site.OwnHtaccess
+	}
 	importer, err := vhostimport.New(c, editor, domains, vhostimport.Options{Own: v.Htaccess == site.OwnHtaccess, Template: v.Template, Drop: v.Drop, Open: v.Open, Changed: v.Changed, NewUser: v.NewUser, Unasked: v.Yes.Yes})
 	if err != nil {
 		return err

@@ -27,10 +27,12 @@ import (
 	"strings"
 	"syscall"
 
+	"iwx/lib/ops/sites/render"
 	"iwx/testscripts/fixtures/load"
 )
 
 func main() {
+	os.Setenv(render.LimitedInTests, "1")
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx, os.Args[1:]); err != nil {

@@ -239,7 +239,7 @@ func (p *Plan) checkNew(domain string) error {
 
 // defaultHtaccess applies site.htaccess to a new site.
 func (p *Plan) defaultHtaccess(s *site.Settings) {
-	if p.editor.Config.Site.Htaccess == site.OwnHtaccess && p.editor.Web != nil && s.ServesFiles() {
+	if s.ServesFiles() && render.DefaultsToOwn(p.editor.Server, p.editor.Web, cmp.Or(s.Template, "default")) {
 		s.Htaccess = site.OwnHtaccess
 	}
 }

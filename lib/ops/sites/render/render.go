@@ -4,6 +4,7 @@ package render
 
 import (
 	"context"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -105,6 +106,26 @@ func VHost(server *local.Server, web *vhost.Server, s *site.Site) (string, error
 		}
 	}
 	return text, nil
+}
+
+// LimitedInTests is the environment variable with which tests and benchmarks make site.htaccess = "auto" mean limited.
+// Most of them are not about .htaccess, and run neither iwx-sited nor an Apache with the proxy modules.
+const LimitedInTests = "IWX_TEST_LIMITED"
+
+// DefaultsToOwn reports whether a new site with a template gets --htaccess own. The shared Apache ignores rewrite rules,
+// including those that protect files, although its customers have every reason to expect them to work.
+func DefaultsToOwn(server *local.Server, web *vhost.Server, template string) bool {
+	setting := server.Config.Site.Htaccess
+	switch {
+	case web == nil || setting == site.LimitedHtaccess:
+		return false
+	case setting == site.OwnHtaccess:
+		return true
+	case web.Syntax != "apache" || os.Getenv(LimitedInTests) != "":
+		return false
+	}
+	t, err := vhost.FindTemplate(server.Root, template, web.Syntax)
+	return err == nil && strings.Contains(t.Text, ".Own")
 }
 
 // Limits returns the limits of a site with the current defaults.

@@ -14,7 +14,6 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/render"
-	"iwx/lib/site"
 	"iwx/lib/site/supervisor"
 	"iwx/lib/site/vhost"
 	"iwx/lib/state"
@@ -199,7 +198,8 @@ func (k *checker) check(t *vhost.Template) ([]Result, error) {
 // usesOwn reports whether the template serves sites with --htaccess own, or would serve new ones.
 func (k *checker) usesOwn(t *vhost.Template) bool {
 	hasOwn := slices.ContainsFunc(SitesUsing(k.rows, t.Name), func(s state.SiteRow) bool { return s.HasOwnApache() })
-	return t.Syntax == render.Syntax(k.Server) && strings.Contains(t.Text, ".Own") && (hasOwn || k.Config.Site.Htaccess == site.OwnHtaccess)
+	forNew := render.DefaultsToOwn(k.Server, render.WebServer(k.Server), t.Name)
+	return t.Syntax == render.Syntax(k.Server) && strings.Contains(t.Text, ".Own") && (hasOwn || forNew)
 }
 
 // SitesUsing returns the sites that use a template, without those that are being deleted.
