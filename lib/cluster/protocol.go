@@ -15,6 +15,10 @@ func protocolOf(sent int) int { return max(sent, ProtocolOldest) }
 // HasRelay reports whether the node's version of iwx has the relay for client addresses.
 func (n *Registration) HasRelay() bool { return n.Protocol >= ProtocolRelay }
 
+// IsBehindProtocol reports whether the node speaks the protocol before this version's. Such a node can neither pin the
+// certificate of a proxy target nor hide processes.
+func (n *Registration) IsBehindProtocol() bool { return n.Protocol < Protocol }
+
 // The rest of this file is for ProtocolOldest. Such a manager goes by flags instead of the number, and takes a node
 // without them for one of version 0.1: it would remove mail from its profile, for example. A node can be upgraded before
 // its manager, so it keeps sending them.

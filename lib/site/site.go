@@ -25,6 +25,8 @@ type Site struct {
 	CreatedAt   time.Time `json:"created_at"`
 	CreatedBy   string    `json:"created_by"`
 
+	ProxyTrust ProxyTrust `json:"proxy_trust,omitzero"`
+
 	Restarts int `json:"restarts,omitempty"` // number of times that iwx-site restart has replaced its PHP
 	Purges   int `json:"purges,omitempty"`   // number of times that its page cache was emptied on request
 

@@ -308,6 +308,9 @@ func (a *applier) leftovers(known func(domain string) bool) ([]string, error) {
 // writeCertificates writes the certificates of the specs that are missing here, or differ.
 func (a *applier) writeCertificates(ctx context.Context, specs []site.Spec) error {
 	for i := range specs {
+		if err := a.writePin(&specs[i]); err != nil {
+			return err
+		}
 		has, err := a.writeCertificate(ctx, &specs[i])
 		if err == nil && !has {
 			err = fault.Hint(fault.New(fault.Failed, "certificate %s for %s has been lost", specs[i].Certificate, specs[i].Domain),
@@ -318,6 +321,23 @@ func (a *applier) writeCertificates(ctx context.Context, specs []site.Spec) erro
 		}
 	}
 	return nil
+}
+
+// writePin writes the pinned certificate of a site's proxy target. It stays for as long as a virtual host names it.
+func (a *applier) writePin(spec *site.Spec) error {
+	digest := spec.ProxyTrust.PinDigest()
+	if digest == "" || spec.Deleted {
+		return nil
+	}
+	path := drift.CertificatePath(a.certificates, digest)
+	if text, _ := atomicfile.ReadText(path); text == spec.ProxyTrust.Pinned {
+		return nil
+	}
+	if err := atomicfile.MkdirAll(a.certificates, 0o700); err != nil {
+		return err
+	}
+	a.newCertificate = true
+	return atomicfile.Write(path, []byte(spec.ProxyTrust.Pinned), 0o600)
 }
 
 // writeCertificate writes the certificate of a site, if it is missing here or differs. It reports

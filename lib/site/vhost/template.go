@@ -161,6 +161,8 @@ type Fields struct {
 	KeepsPath    bool     // the path and query of the request are appended to Redirect, which ends in /
 	Proxy        string   // http://HOST:PORT, https://HOST:PORT or unix:PATH that answers all requests; "" for none
 	ProxySocket  string   // the PATH of such a Proxy
+	ProxyCA      string   // file with the certificates that an https Proxy is verified against; "" for none
+	ProxyName    string   // if ProxyCA is the pinned certificate of the Proxy itself, a name in it; "" otherwise
 	Application  string   // a unique name if Proxy is the site's web application; "" otherwise
 
 	Static []site.Static // what the web server serves itself instead of the web application, with absolute directories
@@ -198,6 +200,11 @@ func FieldsOf(root string, one *site.Site) Fields {
 	f.KeepsPath = strings.HasSuffix(f.Redirect, "/") && !strings.ContainsAny(f.Redirect, "?#")
 	if socket, is := strings.CutPrefix(one.Target(), site.UnixTarget); is {
 		f.ProxySocket, f.Proxy = mark+socket, site.UnixTarget+mark+socket
+	}
+	if digest := one.ProxyTrust.PinDigest(); digest != "" {
+		f.ProxyCA, f.ProxyName = mark+filepath.Join(host.At("").Certificates, digest+".pem"), one.ProxyTrust.Name
+	} else if one.ProxyTrust.Target != "" {
+		f.ProxyCA = mark + host.FamilyOf(root).Authorities
 	}
 	if one.Certificate != "" {
 		f.Certificate = mark + filepath.Join(host.At("").Certificates, one.Certificate+".pem")

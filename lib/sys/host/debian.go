@@ -64,6 +64,7 @@ func debian() *Family {
 			Zones: "/var/lib/bind/iwx", Copies: "/var/cache/bind/iwx", RNDC: "/etc/bind/rndc.conf",
 		},
 		VarnishModules: "/usr/lib/*/varnish/vmods",
+		Authorities:    "/etc/ssl/certs/ca-certificates.crt",
 	}
 }
 

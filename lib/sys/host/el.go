@@ -74,5 +74,6 @@ func enterpriseLinux() *Family {
 			Zones: "/var/named/iwx", Copies: "/var/named/slaves/iwx", RNDC: "/etc/rndc.conf",
 		},
 		VarnishModules: "/usr/lib64/varnish/vmods",
+		Authorities:    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
 	}
 }

@@ -31,6 +31,7 @@ type Family struct {
 	From        map[Program]string // the repositories of programs that the distribution does not have
 
 	VarnishModules string // pattern for the directory of Varnish's modules
+	Authorities    string // file with the certificates of the trusted authorities
 }
 
 // Families returns all families. The first one stands for unknown distributions.

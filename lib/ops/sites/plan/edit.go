@@ -59,6 +59,11 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	if err := cmp.Or(p.setPHP(s, v.PHP), p.setQuota(s, v.Quota), s.SetDocroot(v.Docroot)); err != nil {
 		return err
 	}
+	if v.Proxy != "" {
+		if err := p.trustProxy(s); err != nil {
+			return err
+		}
+	}
 	if err := p.setApplication(s, v.AppDir, v.AppDatabase); err != nil {
 		return err
 	}

@@ -212,6 +212,9 @@ func (p *Plan) Add(r *Request) error {
 	if err == nil {
 		err = cmp.Or(p.setQuota(&s, r.Quota), s.SetDocroot(r.Docroot))
 	}
+	if err == nil && r.Proxy != "" {
+		err = p.trustProxy(&s)
+	}
 	if err == nil && r.Database {
 		err = p.setDatabase(&s)
 	}
@@ -270,6 +273,9 @@ func (p *Plan) Put(s site.Site) error {
 	}
 	s.InForce = render.Limits(p.editor.Server, &s)
 	if err := cmp.Or(s.Check(), p.CheckStored(&s), p.checkServed(&s)); err != nil {
+		return err
+	}
+	if err := p.followProxy(&s); err != nil {
 		return err
 	}
 	text, err := render.VHost(p.editor.Server, p.editor.Web, &s)

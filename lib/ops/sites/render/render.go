@@ -91,6 +91,8 @@ func VHost(server *local.Server, web *vhost.Server, s *site.Site) (string, error
 		return text, nil
 	case s.Proxy != "" && !has(plain):
 		return unsupported("--proxy", ".Proxy")
+	case f.ProxyCA != "" && !strings.Contains(text, f.ProxyCA):
+		return unsupported("an https target of --proxy", ".ProxyCA")
 	case f.Application != "" && !has(plain):
 		return unsupported("a web application", ".Proxy")
 	case f.Own != "" && !strings.Contains(text, f.Own):
