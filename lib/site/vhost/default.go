@@ -160,6 +160,10 @@ const closeStatus = `<IfDefine !IWX_LOCAL_STATUS>
 </IfDefine>
 `
 
+// anyOverride matches an AllowOverride other than None. With each of them, .htaccess could use mod_lua to run programs as
+// the web server, which can read all sites.
+const anyOverride = `(?i)^allowoverride (\S+ )*(all|authconfig|fileinfo|indexes|limit|options)\b`
+
 // OtherNames returns the change with which the server redirects www.DOMAIN to DOMAIN for each site, since
 // the zones of iwx have both names. It leaves out a name that a site or another virtual host serves. The
 // change removes the file if all sites are Deleted, or if the server's configuration cannot be read.
@@ -195,7 +199,11 @@ func (s *Server) OtherNames(sites []site.Spec) (Change, error) {
 		if s.wantsMounts() {
 			err = WriteRefresh(base, MountRoot)
 		}
-		return Change{Domain: otherNamesFile, Text: clientsNotice + closeStatus + UseRefresh(s.Root, base) + `<IfModule rewrite_module>
+		refresh := UseRefresh(s.Root, base)
+		if existing.Sets(anyOverride) {
+			refresh = ""
+		}
+		return Change{Domain: otherNamesFile, Text: clientsNotice + closeStatus + refresh + `<IfModule rewrite_module>
 	<VirtualHost *:80>
 		ServerName ` + strings.Join(names, "\n\t\tServerAlias ") + `
 		RewriteEngine on

@@ -47,6 +47,18 @@ func TestDefaultHost(t *testing.T) {
 	}
 }
 
+// TestNoLuaForHtaccess: the shared Apache does not get mod_lua if the administrator lets a .htaccess set anything.
+func TestNoLuaForHtaccess(t *testing.T) {
+	s := everything(t, "apache2", "")
+	for override, wanted := range map[string]bool{"None": true, "All": false, "Nonfatal=All AuthConfig": false} {
+		write(t, strings.Replace(s.File("by-hand"), "iwx-", "", 1), "<Directory /var/www>\nAllowOverride "+override+"\n</Directory>\n")
+		names, err := s.OtherNames([]site.Spec{{Site: site.Site{Domain: "sample.example"}}})
+		if loads := strings.Contains(names.Text, "lua_module"); err != nil || loads != wanted {
+			t.Errorf("AllowOverride %s: loads mod_lua: %t, %v", override, loads, err)
+		}
+	}
+}
+
 // TestOtherNames: www is redirected for sites, unless something else has that name.
 func TestOtherNames(t *testing.T) {
 	named := func(names ...string) site.Spec {
