@@ -18,6 +18,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"iwx/lib/cluster/pki"
@@ -98,6 +99,9 @@ func Open(ctx context.Context, here *local.Server) (*Server, error) {
 			return nil, fault.New(fault.Usage, "database.login: %w", err)
 		}
 		s.TLS = tlsOptions(string(text))
+		if slices.Equal(s.TLS, []string{"--" + optionalTLS}) { // The sites' own clients then get this option too.
+			s.TLS = nil
+		}
 	case !isOwn && !remote.IsLoopback():
 		return nil, fault.Hint(fault.New(fault.Usage, "%s is a remote server, but database.login is not set in %s", s, here.Paths.Config),
 			"put the administrator's user= and password= in the [client] section of a file, and point database.login at that file")

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/state"
@@ -105,6 +106,11 @@ func (here *Host) checkChanges(changes []Change, dryRun bool) error {
 	}
 	if here.Config, err = f.Config(); err != nil {
 		return err
+	}
+	if invalid == nil && here.Config.Database != before.Database {
+		if err := database.CheckVerification(here.Root, here.Config.Database); err != nil {
+			return err
+		}
 	}
 	old, storage := before.Storage, here.Config.Storage
 	old.Delegations = storage.Delegations
