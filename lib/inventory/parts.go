@@ -151,7 +151,7 @@ func Parts() []Part {
 			Fields: []string{
 				"site.Account User UID Dir Home Root InForce CrontabHeld HeldEvents",
 				"site.Site CreatedAt CreatedBy Restarts Purges Exchanges Additional SuspendedWithAccount SuspendedForSplit",
-				"site.Site OwnCrontabHeld HeldWorkers ProxyTrust",
+				"site.Site OwnCrontabHeld HeldWorkers ProxyTrust LastServed",
 				"archive.Site Created",
 				"site.Database Site Own",
 				"dns.Zone IsSite Week Hosts Cuts Texts Mail",

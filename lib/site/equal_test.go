@@ -31,6 +31,10 @@ func TestEqual(t *testing.T) {
 			v.Set(reflect.ValueOf(map[string]string{"x": "y"}))
 		case v.Type() == reflect.TypeFor[Limits]():
 			v.Set(reflect.ValueOf(Limits{Tasks: 1}))
+		case v.Type() == reflect.TypeFor[ProxyTrust]():
+			v.Set(reflect.ValueOf(ProxyTrust{Target: "x"}))
+		case v.Kind() == reflect.Pointer:
+			v.Set(reflect.New(v.Type().Elem()))
 		default:
 			v.Set(reflect.ValueOf(time.Unix(1, 0)))
 		}

@@ -1,28 +1,26 @@
 package migrate
 
 import (
-	"context"
 	"errors"
-	"time"
 
 	"iwx/lib/archive/reconcile"
-	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites/answers"
 	"iwx/lib/ops/sites/cascade"
-	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 )
 
-// watchAnswers asks the web server about the sites that a planned run refreshes. It returns nil if there is nothing to compare.
-// The dry run of a clone notes what the copy would open.
+// watchAnswers asks the web server about the sites that a planned run refreshes or copies. It returns nil if there is
+// nothing to compare. The dry run of a clone notes what the copy would open.
 func (r *run) watchAnswers() *answers.Watch {
 	switch {
-	case !r.result.Refreshed || r.moving || r.foreseen != nil:
+	case r.moving:
 		return nil
-	case !r.DryRun:
+	case !r.DryRun && r.result.Refreshed:
 		return answers.WatchFiles(r.ctx, r.server, r.planned.Before...)
-	case r.op != reconcile.Clone || r.Publish || r.keepsOrigin || r.replacedSite == nil:
+	case !r.DryRun && r.op == reconcile.Clone:
+		return answers.WatchCopy(r.ctx, r.server, r.original, r.Sites[0].Domain)
+	case !r.result.Refreshed || r.op != reconcile.Clone || r.Publish || r.keepsOrigin || r.replacedSite == nil:
 		return nil
 	}
 	copied := r.replacedSite
@@ -60,36 +58,28 @@ func (r *run) checkStaysProtected() error {
 			"if visitors are meant to get it, repeat the command with --publish", r.original.Domain)
 }
 
-// compareAnswers warns of what a refresh has opened or broken. A copy in which it has opened something is suspended instead.
+// compareAnswers suspends the sites in which the run has opened something, and warns of those that it has broken.
 func (r *run) compareAnswers(pages *answers.Watch) {
-	if r.foreseen != nil {
-		r.result.Opened = r.suspensionError(*r.foreseen)
-		return
+	repair, wayBack := "check the rules that depend on the site's name", ""
+	if r.replaced != "" {
+		repair = "its previous .htaccess files are in " + r.replaced + "; put their rules back"
+		wayBack = "to go back, use the previous files in " + r.replaced + ", and the dumps beside that directory"
 	}
 	compared := pages.Compare(r.ctx)
-	if r.op == reconcile.Clone && compared.Opened != nil && !r.Publish {
-		r.result.Opened = r.suspendOpened(compared.Opened[0])
+	opened := compared.Opened
+	if r.Publish {
+		opened = nil
+	} else {
 		compared.Opened = nil
 	}
-	compared.Warn(r.server, "to go back, use the previous files in "+r.replaced+", and the dumps beside that directory")
-}
-
-// suspendOpened takes a copy offline, even after an interrupt, and returns the error that says why.
-func (r *run) suspendOpened(opened answers.Finding) error {
-	flags := await.Flags{Asked: true, Timeout: time.Minute}
-	ctx := context.WithoutCancel(r.ctx)
-	err := cascade.Edit(ctx, r.server, opened.Domain, "suspended site", flags, func(_ *plan.Plan, s *site.Site) error {
-		s.SetSuspended(true)
-		return nil
-	})
-	if err != nil {
-		return errors.Join(fault.New(fault.Failed, "%s", opened), fault.Errorf("cannot suspend it on all servers: %w", err))
+	compared.Warn(r.server, wayBack)
+	if r.foreseen != nil { // This run has suspended it.
+		for i := range opened {
+			opened[i].WasSuspended = opened[i].WasSuspended && opened[i].Domain != r.foreseen.Domain
+		}
 	}
-	return r.suspensionError(opened)
-}
-
-func (r *run) suspensionError(opened answers.Finding) error {
-	return fault.Hint(fault.New(fault.Failed, "%s, so it has been suspended", opened),
-		"its previous .htaccess files are in %s; put their rules back, and then run: iwx-site resume %s\n"+
-			"if visitors are meant to get it, resume the site as it is, and add --publish next time", r.replaced, opened.Domain)
+	r.result.Opened = cascade.SuspendOpened(r.ctx, r.server, opened, repair)
+	if r.foreseen != nil && r.result.Opened == nil { // Only its real programs could show the difference.
+		r.result.Opened = errors.Join(fault.New(fault.Failed, "%s", r.foreseen), cascade.SuspensionError(r.foreseen.Domain, repair))
+	}
 }

@@ -100,6 +100,9 @@ func (r *run) swaps(dir, aside string, tops []string, owners *ownership.Map) (li
 	if live.Has(sshDir) && (r.keepsOrigin || !staged.Has(sshDir)) {
 		fromArchive[sshDir] = false
 	}
+	for _, name := range r.ownPasswordFiles(live, staged) {
+		fromArchive[name] = false
+	}
 	for _, name := range slices.Sorted(maps.Keys(fromArchive)) {
 		outer, inherited := name, false
 		for found := false; !found && outer != "."; {

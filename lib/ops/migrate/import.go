@@ -68,7 +68,7 @@ type Result struct {
 	Items     plan.Steps
 	Skipped   []string // what was not carried over, a sentence each
 	Notes     []string // where the replaced files and databases are
-	Opened    error    // why a refreshed copy was suspended
+	Opened    error    // why sites were suspended after they got their files
 }
 
 // run is the import of one account.

@@ -30,13 +30,26 @@ func (m *Split) Run(w await.Flags) (*Result, error) {
 	if m.IsDone() {
 		return &Result{}, m.finishSplit(m.site, w)
 	}
-	pages := answers.WatchFiles(m.ctx, m.server, m.site)
+	m.pages = answers.WatchFiles(m.ctx, m.server, m.site)
 	result, err := m.move(w)
-	if err == nil {
-		pages.Compare(m.ctx).Warn(m.server, "the original files and databases are still with account "+m.site.User+
-			"; copy what the site lacks from "+m.site.Dir)
+	if m.hasMoved {
+		err = errors.Join(err, m.compareAnswers())
 	}
 	return result, errors.Join(err, m.liftSuspension())
+}
+
+// compareAnswers keeps the site suspended if the move has opened something, and warns if that has broken it.
+func (m *Split) compareAnswers() error {
+	repair := "the original files and databases are still with account " + m.site.User + "; copy what the site lacks from " + m.site.Dir
+	compared := m.pages.Compare(m.ctx)
+	if m.Publish {
+		compared.Warn(m.server, repair)
+		return nil
+	}
+	opened := compared.Opened
+	compared.Opened = nil
+	compared.Warn(m.server, repair)
+	return cascade.SuspendOpened(m.ctx, m.server, opened, repair)
 }
 
 // Rehearse makes the copy without putting it in place, and returns what is to be said about its files.
@@ -171,6 +184,14 @@ func (m *Split) replaceWithClone(domain, provisional string, w await.Flags) erro
 		}
 	}
 
+	moved.LastServed = nil
+	if row.LastServed != nil {
+		moved.LastServed = &site.LastServed{Protected: row.LastServed.Protected}
+	}
+	if !m.Publish && len(m.pages.Opens(m.ctx, moved)) > 0 { // compareAnswers names the URLs.
+		moved.SetSuspended(true)
+	}
+
 	p := plan.New(m.ctx, editor)
 	clone.Deleted, clone.Database = true, ""
 	p.Change.Specs = []site.Spec{clone.Spec}
@@ -188,6 +209,7 @@ func (m *Split) replaceWithClone(domain, provisional string, w await.Flags) erro
 	if err != nil {
 		return err
 	}
+	m.hasMoved = true
 	sites.Verify(m.ctx, m.server, &moved)
 	sites.PauseDatabases(m.ctx, m.server, &staying)
 	if p.Change.ChangesMail() {

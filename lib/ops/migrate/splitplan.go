@@ -12,6 +12,7 @@ import (
 	"iwx/lib/archive"
 	"iwx/lib/archive/reconcile"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/answers"
 	"iwx/lib/ops/sites/appurl"
 	"iwx/lib/ops/sites/lifecycle"
 	"iwx/lib/ops/sites/ownership"
@@ -36,6 +37,8 @@ type Split struct {
 	selection *ownership.Selection
 	export    *Export
 	handover  *lifecycle.Handover
+	pages     *answers.Watch // the site's answers before the move
+	hasMoved  bool
 }
 
 // PlanSplit plans to move a site to the new account m.User. choice names what else is to be copied.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -33,6 +34,7 @@ type Change struct {
 	Restart  bool                // the change only restarts the sites, which needs neither Varnish nor Redis
 	Restores bool                // the caller fills the new databases afterwards
 	Publish  bool                // the administrator intends it to serve what has been protected
+	Routine  bool                // nobody could decide about its effect, as with a renewal, so no answers are compared
 
 	Content Content // of an imported account; nil for none
 
@@ -55,12 +57,20 @@ type Adoption struct {
 	From       string            // directory to copy, "" if the files are in their place already
 	FormerUser *site.FormerUser  // the former settings of a user that stays; nil for a new user
 	Replaced   []site.HiddenFile // files that its virtual host replaces
+
+	Front *FrontPage // nil if the old virtual host serves none
+}
+
+// FrontPage describes the front page of a virtual host that is imported.
+type FrontPage struct {
+	At      netip.Addr // the address that the virtual host is bound to, if any
+	MayMove bool       // the administrator has accepted that it changes
 }
 
 // Commit checks a change, applies it on this server, and then writes it to the state and the queue in one
 // transaction. It returns the id of the last queue entry. On an error it undoes everything; the next Lock
-// undoes what is left. A change of settings that opens something is such an error. awaited says that the caller waits for the nodes, so that they reload their web
-// servers at once.
+// undoes what is left. A change of settings that would open something is such an error. awaited says that the caller
+// waits for the nodes, so that they reload their web servers at once.
 func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue.OpID, err error) {
 	defer func(asked int) { ch.Specs = ch.Specs[:asked] }(len(ch.Specs))
 	before, warnings, err := e.prepare(ctx, ch)
@@ -70,6 +80,11 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	for i := range ch.Specs {
 		local.Concerns(ctx, ch.Specs[i].Domain)
 	}
+	pages, err := e.watchAnswers(ctx, ch, before)
+	if err != nil {
+		return op, err
+	}
+	e.rememberServed(ch, before)
 	if ch.Drafts, err = e.drafts(ctx, site.Order{Specs: ch.Specs, WaitForReload: awaited}, Baseline()); err != nil {
 		return op, err
 	}
@@ -77,7 +92,7 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	if err != nil {
 		return op, err
 	}
-	pages := e.watchAnswers(ctx, ch, before)
+	pages.AskBefore(ctx)
 
 	// Save the intent first, so that the change can be undone even after a crash.
 	intent, err := e.saveIntent(ctx, ch)
@@ -93,8 +108,8 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 		return op, e.undo(ctx, err)
 	}
 	compared := pages.Compare(ctx)
-	if compared.Opened != nil && !ch.Publish {
-		return op, e.takeBack(ctx, compared.Opened)
+	if refusal := e.refusal(ch, before, compared, "the change was taken back"); refusal != nil {
+		return op, e.takeBack(ctx, refusal)
 	}
 	op, err = e.Save(ctx, &ch.SiteChange)
 	if err != nil {
@@ -141,6 +156,9 @@ func (e *Editor) prepare(ctx context.Context, ch *Change) (before map[string]*st
 // change, by domain.
 func (e *Editor) check(ctx context.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
 	if err := e.checkSourceStaysPrivate(ch, before); err != nil {
+		return nil, err
+	}
+	if err := e.checkRedirects(ctx, ch, before); err != nil {
 		return nil, err
 	}
 	newZones, err := e.checkZones(ctx, ch, before)

@@ -474,20 +474,24 @@ func (s *Supervisor) stopLeftovers() {
 	}
 }
 
-// TryApache starts a site's own Apache with the socket listener, as the daemon would, for iwx-site template check.
-// dir is a directory for its files that everybody can enter.
+// TryApache starts a site's own Apache with the socket listener, as the daemon would, for a trial. It ends with
+// this process. dir is a directory for its files that everybody can enter.
 func TryApache(root, dir string, f vhost.Fields, uid uint32, listener *os.File) (stop func(), err error) {
 	libexec, err := host.LibexecDir()
 	if err != nil {
 		return nil, err
 	}
 	s := &Supervisor{Units: unit.On(root, nil), Relay: filepath.Join(libexec, running.Daemon), trial: true}
-	s.SiteRun, s.SiteScratch = dir, filepath.Join(dir, "scratch")
-	config, err := unit.ApacheConfig(s.Paths, f, "", 0)
-	if err = errors.Join(err, os.Mkdir(s.SiteScratch, 0o711)); err != nil {
+	if f.Certificate == "" { // Otherwise the relay writes a certificate to the usual directory, which is private too.
+		s.SiteScratch = filepath.Join(dir, "scratch")
+	}
+	s.SiteRun = dir
+	config, err := unit.ApacheConfig(s.Paths, f, f.PHP, 0)
+	if err = errors.Join(err, os.MkdirAll(s.SiteScratch, 0o711)); err != nil {
 		return nil, err
 	}
-	c, err := s.command(&unit.Site{UID: uid, Dir: f.Dir}, &unit.Service{Name: "apache", Config: config}, "", phpfpm.Cache{}, []string{f.Parent})
+	service := &unit.Service{Name: "apache", Config: config, TLS: f.Certificate != ""}
+	c, err := s.command(&unit.Site{UID: uid, Dir: f.Dir}, service, "", phpfpm.Cache{}, []string{f.Parent})
 	if err != nil {
 		return nil, err
 	}
@@ -496,12 +500,25 @@ func TryApache(root, dir string, f vhost.Fields, uid uint32, listener *os.File) 
 	}
 	defer c.Output.Close()
 	c.Socket = listener
+
+	// A shell stops it when this pipe is closed, which also happens if this process is killed.
+	lifeline, held, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	defer lifeline.Close()
+	script := fmt.Sprintf(`"$@" %[1]d<&- & exec 3<&-; read -r line <&%[1]d; kill $!; wait`, c.Hold(lifeline))
+	c.Argv = append([]string{"/bin/sh", "-c", script, "sh"}, c.Argv...)
 	var cmd *exec.Cmd
 	if err = c.Output.Chown(int(uid), -1); err == nil {
 		cmd, err = c.Start(func(int) bool { return true })
 	}
 	if err != nil {
+		held.Close()
 		return nil, err
 	}
-	return func() { _, _ = cmd.Process.Signal(syscall.SIGTERM), cmd.Wait() }, nil
+	return func() {
+		held.Close()
+		_ = cmd.Wait() // How it ends does not matter.
+	}, nil
 }

@@ -68,7 +68,7 @@ func ReadCosts(ctx context.Context, root string, r CostRequest, now time.Time) (
 	tables, since := map[string]map[string]*Cost{}, now.Add(-r.Within).UnixMilli()
 	count := func(text, domain string) (Line, bool) {
 		line, ours := parseRequest(text, domain)
-		if !ours || line.At < since {
+		if !ours || line.At < since || isComparison(line.Text) {
 			return line, false
 		}
 		found := combined().FindStringSubmatch(line.Text)

@@ -70,6 +70,9 @@ func (e *Errors) Read(ctx context.Context, now time.Time) (list []health.SiteErr
 func (e *Errors) count(line string, now time.Time) {
 	domain, rest, _ := strings.Cut(line, " ")
 	_, rest, _ = strings.Cut(rest, " ")
+	if isComparison(rest) {
+		return
+	}
 	address, rest, _ := strings.Cut(rest, " ")
 	status, _, valid := answerOf([]byte(rest))
 	if !valid || len(status) != 3 || len(domain) > maxDomain || strings.HasSuffix(domain, ".iwx.invalid") {

@@ -18,6 +18,7 @@ import (
 func LastError(ctx context.Context, root string, s *site.Site, since time.Time, unrelated []string) (text string) {
 	const lines = 100
 	request := Request{Domain: s.Domain, Lines: lines, Errors: true, From: since.Truncate(time.Second).UnixMilli()}
+	request.withComparisons = true
 	php := request
 	php.User = &UserLog{Path: filepath.Join("/", root, s.PHPDir("log"), "php.log"), UID: s.UID}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)

@@ -228,7 +228,7 @@ func (c *Counts) add(line []byte) {
 			return
 		}
 	}
-	if !valid || len(domain) > maxDomain {
+	if !valid || len(domain) > maxDomain || bytes.HasPrefix(rest, []byte(ComparisonClient)) && isComparison(string(rest)) {
 		return
 	}
 	// Look up the day only if it differs from that of the previous line.

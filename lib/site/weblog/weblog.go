@@ -46,6 +46,8 @@ type Request struct {
 	From   int64 `json:"from,omitempty"` // Unix milliseconds
 	Errors bool  `json:"errors,omitempty"`
 
+	withComparisons bool // Errors also selects what the manager's own requests have caused
+
 	// Since hides the web servers' earlier lines. The manager applies it, so that it holds for older nodes too.
 	Since time.Time `json:"-"`
 
@@ -74,6 +76,8 @@ func (r *Request) Selects(l Line) bool {
 	case r.User != nil:
 		_, message, _ := strings.Cut(l.Text, "] ")
 		return strings.HasPrefix(message, r.User.ErrorMark)
+	case !r.withComparisons && (isComparison(l.Text) || errorTime().MatchString(l.Text) && isAboutComparison(l.Text)):
+		return false
 	}
 	status, _, isRequest := answerOf([]byte(l.Text))
 	return !isRequest || string(status) >= "500" || errorTime().MatchString(l.Text)

@@ -17,14 +17,18 @@ type suspendVerb struct {
 
 // Run suspends the account.
 func (v *suspendVerb) Run(c *cli.Context, server *local.Server) error {
-	return lifecycle.Suspend(c, server, v.User, true, v.Flags)
+	return lifecycle.Suspend(c, server, v.User, true, false, v.Flags)
 }
 
-type resumeVerb suspendVerb
+type resumeVerb struct {
+	Publish bool `help:"Proceed even if visitors then get something that was protected."`
+	await.Flags
+	accountArg
+}
 
 // Run lifts the account's suspension.
 func (v *resumeVerb) Run(c *cli.Context, server *local.Server) error {
-	return lifecycle.Suspend(c, server, v.User, false, v.Flags)
+	return lifecycle.Suspend(c, server, v.User, false, v.Publish, v.Flags)
 }
 
 type deleteVerb struct {

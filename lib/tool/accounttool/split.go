@@ -19,6 +19,7 @@ type splitVerb struct {
 	WithPath       []string      `sep:"none" placeholder:"PATH" help:"Also copy this file or directory, such as home/uploads. May be repeated."`
 	WithDatabase   []string      `sep:"none" placeholder:"NAME" help:"Also copy this database. May be repeated."`
 	WithUnassigned bool          `help:"Also copy all that is shared or unassigned, including the private files in the home."`
+	Publish        bool          `help:"Bring the site back online even if visitors then get something that was protected."`
 	DryRun         bool          `help:"Show what would be done, without changing anything."`
 	Timeout        time.Duration `name:"wait-timeout" default:"5m" placeholder:"TIME" help:"Maximum time to wait for the nodes."`
 	Domain         string        `arg:"" complete:"site" help:"The site to move."`
@@ -34,7 +35,7 @@ func (v *splitVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	importer, err := migrate.New(c, server, migrate.Options{User: v.User, Options: accounts.Options{DryRun: v.DryRun}})
+	importer, err := migrate.New(c, server, migrate.Options{User: v.User, Options: accounts.Options{DryRun: v.DryRun, Publish: v.Publish}})
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package backuptool
 import (
 	"cmp"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,6 +34,7 @@ type restoreVerb struct {
 	Dump         string   `placeholder:"FILE" complete:"file" help:"Restore the database from this dump, such as one that --replace saved in the site's directory."`
 	Replace      bool     `help:"Replace the live files and database, keeping a copy of their current state."`
 	Account      bool     `help:"With --replace, roll back all sites, files and databases of the site's user."`
+	Publish      bool     `help:"With --replace, keep the site online even if visitors then get something that was protected."`
 	At           string   `placeholder:"TIME" help:"Use the snapshot with this ID or name, or the latest one at this time, such as 'yesterday 14:30' (default: the newest)."`
 	Until        string   `placeholder:"TIME" help:"Restore the database as it was just before this time, from a dump and the binary logs. Implies --database."`
 	Path         string   `placeholder:"PATH" help:"Restore only this file or directory, relative to the site's directory."`
@@ -79,7 +81,7 @@ func switchText(name string, set bool) string {
 	return ""
 }
 
-func (v *restoreVerb) restore(c *cli.Context, server *local.Server, r *backup.Recovery) error {
+func (v *restoreVerb) restore(c *cli.Context, server *local.Server, r *backup.Recovery) (err error) {
 	switch {
 	case v.All:
 		err := r.All(v.Mail)
@@ -117,7 +119,8 @@ func (v *restoreVerb) restore(c *cli.Context, server *local.Server, r *backup.Re
 	case former == nil, v.To != "":
 	case renamed != "":
 		flags := flagText("path", v.Path) + switchText("database", v.Database) + flagText("database-name", v.DatabaseName) +
-			flagText("table", v.Table...) + flagText("dump", v.Dump) + flagText("until", v.Until) + switchText("account", v.Account) + switchText("replace", v.Replace)
+			flagText("table", v.Table...) + flagText("dump", v.Dump) + flagText("until", v.Until) + switchText("account", v.Account) + switchText("replace", v.Replace) +
+			switchText("publish", v.Publish)
 		return fault.Hint(fault.New(fault.Failed, "site %s was renamed to %s, which has its snapshots", s.Domain, renamed), "iwx-backup restore %s%s", renamed, flags)
 	case v.Path != "" || v.isDatabase():
 		return fault.Hint(fault.New(fault.Failed, "site %s was deleted", s.Domain),
@@ -136,7 +139,12 @@ func (v *restoreVerb) restore(c *cli.Context, server *local.Server, r *backup.Re
 			return err
 		}
 	}
-	defer v.watchAnswers(c, server, r, s)()
+	compare := v.watchAnswers(c, server, r, s)
+	defer func() {
+		if opened := compare(); opened != nil {
+			err = errors.Join(err, opened)
+		}
+	}()
 	switch s = r.Resolved(s); {
 	case v.Until != "":
 		var until time.Time
@@ -161,20 +169,41 @@ func (v *restoreVerb) restore(c *cli.Context, server *local.Server, r *backup.Re
 }
 
 // watchAnswers asks the web server about the sites of the user of s, if the restore can change them. It returns the function
-// that asks again, and warns of what has been opened or broken.
-func (v *restoreVerb) watchAnswers(c *cli.Context, server *local.Server, r *backup.Recovery, s *site.Site) (compare func()) {
+// that asks again. After a rollback, that suspends the sites in which something has been opened. Otherwise it only warns,
+// so that lost files can always be restored.
+func (v *restoreVerb) watchAnswers(c *cli.Context, server *local.Server, r *backup.Recovery, s *site.Site) (compare func() error) {
 	if v.DryRun || v.To != "" || !v.Replace && v.Path == "" {
-		return func() {}
+		return func() error { return nil }
 	}
 	list, _ := sites.OfUser(c, server, s) // The restore reports an error, and s is always in the list.
 	pages := answers.WatchFiles(c, server, list...)
-	return func() {
-		wayBack := "to go back, delete the restored files"
-		if commands := r.WayBack(list); len(commands) > 0 {
-			wayBack = "to go back to the previous files and data, run:\n  " + strings.Join(commands, "\n  ")
+	return func() error {
+		compared := pages.Compare(c)
+		if !v.Replace || v.Publish || compared.Opened == nil {
+			compared.Warn(server, wayBack(r, list))
+			return nil
 		}
-		pages.Compare(c).Warn(server, wayBack)
+		opened := compared.Opened
+		compared.Opened = nil
+		compared.Warn(server, "")
+		for i, other := range list { // A suspended site needs no restart on the way back.
+			if slices.ContainsFunc(opened, func(f answers.Finding) bool { return f.Domain == other.Domain }) {
+				suspended := *other
+				suspended.SetSuspended(true)
+				list[i] = &suspended
+			}
+		}
+		return cascade.SuspendOpened(c, server, opened, wayBack(r, list))
 	}
+}
+
+// wayBack says how to undo a restore. list has the sites of its user.
+func wayBack(r *backup.Recovery, list []*site.Site) string {
+	commands := r.WayBack(list)
+	if len(commands) == 0 {
+		return "to go back, delete the restored files"
+	}
+	return "to go back to the previous files and data, run:\n  " + strings.Join(commands, "\n  ")
 }
 
 // finish restarts the sites whose files were exchanged, and empties the page caches of the others that may have changed.
@@ -215,6 +244,8 @@ func (v *restoreVerb) check() error {
 	usage := func(text, hint string) error { return fault.Hint(fault.New(fault.Usage, "%s", text), "%s", hint) }
 	isDatabase, isMail := v.isDatabase(), v.Mail || v.Mailbox != ""
 	switch {
+	case v.Publish && (!v.Replace || v.Domain == ""):
+		return usage("--publish requires a site and --replace", "iwx-backup restore DOMAIN --replace --publish")
 	case v.MailDomain != "" && (isDatabase || isMail || v.All || v.Replace || v.Account || v.Domain+v.Path+v.To+v.Folder != ""):
 		return usage("--mail-domain can only be combined with --at, --user and --dry-run", "iwx-backup restore --mail-domain DOMAIN")
 	case v.MailDomain != "":

@@ -28,7 +28,8 @@ import (
 type addVerb struct {
 	plan.Settings
 	cli.Yes
-	From string `placeholder:"FILE" complete:"file" help:"Create a site for each line of a file, or - for standard input: a domain, followed by flags as NAME=VALUE, such as alias=www.example.org php=8.4 database."`
+	From    string `placeholder:"FILE" complete:"file" help:"Create a site for each line of a file, or - for standard input: a domain, followed by flags as NAME=VALUE, such as alias=www.example.org php=8.4 database."`
+	Publish bool   `help:"Proceed even if visitors then get something that was protected."`
 	await.Flags
 	Domain string `arg:"" optional:"" help:"Domain name, which may be internationalized."`
 }
@@ -60,6 +61,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	ch.Publish = v.Publish
 	if editor.Config.DNS.Provider == "" && !host.HasBIND(editor.Root) {
 		what := ch.Specs[0].Domain
 		if len(ch.Specs) > 1 {
@@ -95,6 +97,8 @@ func (v *addVerb) planSites(c *cli.Context, editor *sites.Editor, requests []pla
 		}
 		user, hasFiles := ch.Spec(s.Domain).User, !ch.NewHomes[s.Domain]
 		switch {
+		case c.CanAsk() && former == s.Domain:
+			err = c.Ask("user %s still has the files of the deleted site %s; publish them again?", user, former)
 		case c.CanAsk() && hasFiles:
 			err = c.Ask("user %s has the files and snapshots of the deleted site %s; publish them at %s, and give up restoring %[2]s?",
 				user, former, s.Domain)
@@ -103,7 +107,7 @@ func (v *addVerb) planSites(c *cli.Context, editor *sites.Editor, requests []pla
 				user, former, s.Domain)
 		case hasFiles:
 			s.SetSuspended(true)
-			warnings = append(warnings, fmt.Sprintf("%s is suspended, because it has the files of %s; to publish them: iwx-site resume %[1]s",
+			warnings = append(warnings, fmt.Sprintf("%s is suspended, because it has the files of the deleted site %s; to publish them: iwx-site resume %[1]s",
 				s.Domain, former))
 		}
 		if err != nil {

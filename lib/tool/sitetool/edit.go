@@ -43,16 +43,29 @@ func (v *suspendVerb) Run(c *cli.Context, server *local.Server) error {
 	})
 }
 
-type resumeVerb suspendVerb
+type resumeVerb struct {
+	Publish bool `help:"Proceed even if visitors then get something that was protected."`
+	await.Flags
+	Domain string `arg:"" complete:"site" help:"The site's domain name."`
+}
 
 // Run takes suspend back. Repeating it is no error.
 func (v *resumeVerb) Run(c *cli.Context, server *local.Server) error {
 	defer lifecycle.NoteSiteMail(c, server, v.Domain)
-	return cascade.Edit(c, server, v.Domain, "resumed site", v.Flags, func(_ *plan.Plan, s *site.Site) error {
+	began := false
+	err := cascade.Edit(c, server, v.Domain, "resumed site", v.Flags, func(p *plan.Plan, s *site.Site) error {
+		p.Change.Publish, began = v.Publish, true
 		if s.SetSuspended(false); s.Suspended {
 			c.Warnf("site %s stays offline until its account is resumed: iwx-account resume %s", s.Domain, s.User)
 		}
 		sites.PauseDatabases(c, server, s)
 		return nil
 	})
+	if err == nil || !began {
+		return err
+	}
+	if row, _ := sites.Find(c, server, v.Domain); row != nil && row.Suspended { // Its databases were resumed in vain.
+		sites.PauseDatabases(c, server, &row.Site)
+	}
+	return err
 }

@@ -2,6 +2,7 @@ package sitetool
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"path"
@@ -34,6 +35,7 @@ type importVerb struct {
 	Open     []string `sep:"none" placeholder:"PATH" help:"Import a virtual host even if this denied path becomes accessible; a trailing slash includes everything below it. May be repeated."`
 	Changed  bool     `help:"With --yes, also import virtual hosts whose responses would change."`
 	NewUser  bool     `help:"Create a new user for each site, regardless of who owns its files."`
+	Publish  bool     `help:"Import a virtual host even if its front page stops working. With --archive, keep a site online even if visitors then get something that was protected."`
 	archiveFlags
 	await.Flags
 	Domains []string `arg:"" optional:"" name:"domain" complete:"vhost" help:"Domains to import (default: all)."`
@@ -115,7 +117,29 @@ func (v *importVerb) Run(c *cli.Context) error {
 		return err
 	}
 	defer c.AnnounceIfSlow("import " + cascade.Describe(ch.Specs))()
-	return cascade.Apply(c, editor, ch, "imported "+cascade.Describe(ch.Specs), v.Flags)
+	return v.apply(c, editor, importer, ch)
+}
+
+// apply imports the virtual hosts of a change. Unless they were named, one whose front page would break stays as it is,
+// and the others are imported without it.
+func (v *importVerb) apply(c *cli.Context, editor *sites.Editor, importer *vhostimport.Importer, ch *sites.Change) error {
+	for {
+		ch.Publish = v.Publish
+		err := cascade.Apply(c, editor, ch, "imported "+cascade.Describe(ch.Specs), v.Flags)
+		broken, isBroken := errors.AsType[*sites.BrokenImport](err)
+		if !isBroken || len(v.Domains) > 0 {
+			return err
+		}
+		rest, failed := importer.PlanWithout(broken)
+		if failed != nil || rest == nil {
+			return errors.Join(err, failed)
+		}
+		for _, finding := range broken.Findings {
+			c.Warnf("%s keeps its virtual host: %s", finding.Domain, finding.Text)
+		}
+		c.Hint(fault.HintOf(err))
+		ch = rest
+	}
 }
 
 // show prints the plan of an import as a table. For people, it adds a summary, the answers that would

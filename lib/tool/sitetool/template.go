@@ -99,7 +99,8 @@ func (v *templateShowVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type templateApplyVerb struct {
-	DryRun bool `help:"Only list the sites that would change."`
+	DryRun  bool `help:"Only list the sites that would change."`
+	Publish bool `help:"Proceed even if visitors then get something that was protected."`
 	await.Flags
 	Name string `arg:"" complete:"template" help:"Template name."`
 }
@@ -127,6 +128,7 @@ func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	p := plan.New(c, editor)
 	ch := p.Change
+	ch.Publish = v.Publish
 	rows = templatecheck.SitesUsing(rows, v.Name)
 	undecided := 0
 	for i := range rows {

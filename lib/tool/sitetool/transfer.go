@@ -150,7 +150,7 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 		return fault.New(fault.Usage, "--template, --htaccess, --drop, --open, --changed and --new-user only apply to virtual hosts, not to --archive")
 	}
 	options := migrate.Options{User: v.User, NoMail: v.NoMail, Again: v.Again}
-	options.Options = accounts.Options{DryRun: v.DryRun, Await: v.Wanted(), ConfirmMail: func() error {
+	options.Options = accounts.Options{DryRun: v.DryRun, Publish: v.Publish, Await: v.Wanted(), ConfirmMail: func() error {
 		return c.Confirm(v.Yes.Yes, accounts.FirstMail)
 	}}
 	table := cli.Table[importedItem]{Singular: "item", Plural: "items", Columns: []cli.Column[importedItem]{
@@ -178,6 +178,7 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 	var rows []importedItem
 	var bad []string
 	var code fault.Code
+	var opened error
 	for i, file := range files {
 		result, err := importer.Import(file, cmp.Or(files[i+1:]...))
 		if err != nil {
@@ -204,6 +205,7 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 		} else if !v.DryRun {
 			report(c, result, map[bool]string{false: "imported", true: "refreshed"}[result.Refreshed]+" user "+result.User+" from "+file+": "+summary(result))
 		}
+		opened = errors.Join(opened, result.Opened)
 	}
 	if rows != nil && (v.DryRun || !v.Human()) {
 		failed.Add(table.Write(c, v.Output, rows))
@@ -218,7 +220,7 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 	if bad != nil && len(files) > 1 {
 		failed.Add(fault.New(code, "%d of %d archives failed: %s", len(bad), len(files), strings.Join(bad, " ")))
 	}
-	return cmp.Or(failed.Join(), cli.Exit(code))
+	return cmp.Or(errors.Join(opened, failed.Join()), cli.Exit(code))
 }
 
 // summary returns "2 sites, 1 database, 5 mailboxes".
@@ -253,7 +255,7 @@ func finish(c *cli.Context, importer *migrate.Importer, w await.Flags) error {
 type cloneVerb struct {
 	User    string `placeholder:"NAME" help:"Name of the copy's user (default: derived from its domain)."`
 	Replace bool   `help:"Refresh an earlier copy: replace its files and databases, keeping their current state."`
-	Publish bool   `help:"With --replace, keep the copy online even if visitors then get something that was protected."`
+	Publish bool   `help:"Keep the copy online even if visitors then get something that was protected."`
 	DryRun  bool   `help:"Show what would be done, without changing anything."`
 	await.Flags
 	cli.Output
@@ -291,6 +293,7 @@ func (v *cloneVerb) Run(c *cli.Context, server *local.Server) error {
 
 type renameVerb struct {
 	cli.Output
+	Publish bool          `help:"Proceed even if visitors then get something that was protected."`
 	DryRun  bool          `help:"Show what would be done, without changing anything."`
 	Timeout time.Duration `name:"wait-timeout" default:"5m" placeholder:"TIME" help:"Maximum time to wait for the nodes."`
 	Domain  string        `arg:"" complete:"site" help:"The site's domain name."`
@@ -303,5 +306,5 @@ func (v *renameVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	return preview.Run(c, v.Output, v.DryRun, renaming.Steps, func() error { return renaming.Run(c, v.Timeout) })
+	return preview.Run(c, v.Output, v.DryRun, renaming.Steps, func() error { return renaming.Run(c, v.Publish, v.Timeout) })
 }

@@ -1,154 +1,123 @@
-// Package answers judges a change of sites by what their visitors get. It requests a few URLs from the manager's web server
-// before and after the change, and reports what the change has opened or broken.
+// Package answers judges a change of sites by what their visitors get. It requests URLs before and after the change, and
+// reports what the change opens or breaks.
 //
-// The text of .htaccess only suggests which URLs to request, and the web server's answers decide. A URL that fails before
-// the change says nothing about the change.
+// One rule decides when: whenever a site's rendered configuration or its files are about to be replaced, or a suspended
+// site or a new name begins to serve existing files.
+//
+// The first comparison is a rehearsal, in which a second web server serves the real files and runs none of the site's
+// scripts. It needs no visitor to see the change. The running web server is then asked what only the real programs can
+// tell, such as whether the front page works. It gets all requests if no rehearsal is possible.
+//
+// The text of .htaccess and of templates only suggests which URLs to request, and the web server's answers decide. A URL
+// that fails before the change says nothing about the change.
 package answers
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"net/http"
+	"net/netip"
 	"slices"
-	"time"
 
 	"iwx/lib/local"
+	"iwx/lib/ops/sites/render"
 	"iwx/lib/site"
-	"iwx/lib/site/weblog"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
-
-// maxSites limits a comparison, since each request may start the programs of a site.
-const maxSites = 20
-
-var errTooMany = fmt.Errorf("one command compares at most %d sites", maxSites)
 
 // Watch has the answers from before a change. A nil Watch compares nothing.
 type Watch struct {
 	server *local.Server
 	sites  []*watched
-	asked  bool // there were requests before the change
+	asked  bool // the running web server got requests before the change
 }
 
-// watched is one site of a Watch.
+// watched is one site of a Watch. Its versions are as visitors would get them, even if it is suspended.
 type watched struct {
-	before, after *site.Site // after is nil until the change is known
-	undo          string     // the command that takes a change of settings back
-	targets       []*target  // the front page comes first, unless the change cannot affect it
-	obstacle      error      // why the answers cannot be compared
-	failure       string     // why its web application has not passed its trial after the change
+	before, after *site.Spec // after is nil until the change is known
+	domain        string     // of the site after the change
+	isEdit        bool       // its files stay the same
+	isNewName     bool       // before is another site
+	imported      *Import    // nil unless it replaces an existing virtual host
+	wasSuspended  bool
+	hasRules      bool // it seems to protect something
+
+	targets     []*target // with the replies of the rehearsal; the front page comes first
+	unrehearsed error     // why those replies do not count
+
+	live     []*target // with the replies of the running web server
+	obstacle error     // why that cannot be asked
+	failure  string    // why its web application has not passed its trial after the change
 }
 
-// Finding is a sentence about a site, which names a URL.
-type Finding struct {
-	Domain, Text string
-	undo         string
+// setTargets finds what to request of a site that will be like after.
+func (s *watched) setTargets(ctx context.Context, server *local.Server, after *site.Site) {
+	template := rulesOfTemplate(server, s.before)
+	s.targets = findTargets(ctx, server.Root, &s.before.Site, after, template)
+	s.hasRules = template.restricts || slices.ContainsFunc(s.targets[1:], func(t *target) bool { return !t.speculative })
 }
 
-// String returns the finding as a message.
-func (f Finding) String() string { return "site " + f.Domain + ": " + f.Text }
-
-// Result is what a change has done to visitors.
-type Result struct {
-	Opened []Finding // something that was protected is served; at most one for each site
-	Broken []Finding // the front page has stopped working
-	Doubts []Finding // the answers are not conclusive
+// setAfter sets the version of a site after its files have been replaced.
+func (s *watched) setAfter(server *local.Server, stored *site.Spec) {
+	s.after = asResumed(server, stored)
+	if s.obstacle == nil {
+		s.obstacle = whyNotAsked(&stored.Site)
+	}
 }
 
 // WatchFiles asks before an operation that replaces files or databases of sites.
 func WatchFiles(ctx context.Context, server *local.Server, list ...*site.Site) *Watch {
 	w := &Watch{server: server}
 	for _, s := range list {
-		before := *s
-		w.sites = append(w.sites, &watched{before: &before, targets: findTargets(ctx, server.Root, s, s)})
+		if stored := w.stored(ctx, s.Domain); stored != nil {
+			w.watchFiles(ctx, stored)
+		}
 	}
-	w.askBefore(ctx)
+	w.begin(ctx)
 	return w
 }
 
-// Edit is a site before and after a change of its settings.
-type Edit struct{ Before, After *site.Site }
-
-// WatchEdits asks before a change of settings. It makes no request for an edit that cannot affect the answers.
-func WatchEdits(ctx context.Context, server *local.Server, edits []Edit) *Watch {
+// WatchCopy asks before a site is copied to a new domain, since its rules may depend on its name.
+func WatchCopy(ctx context.Context, server *local.Server, original *site.Site, domain string) *Watch {
 	w := &Watch{server: server}
-	for _, e := range edits {
-		s := &watched{before: e.Before, after: e.After, undo: undoCommands(e.Before, e.After)}
-		if s.undo != "" && e.After.Redirect == "" {
-			s.targets = findTargets(ctx, server.Root, e.Before, e.After)
-		}
-		w.sites = append(w.sites, s)
+	stored := w.stored(ctx, original.Domain)
+	if stored == nil {
+		return nil
 	}
-	w.askBefore(ctx)
+	s := w.watchFiles(ctx, stored)
+	if s == nil || !s.hasRules {
+		return nil
+	}
+	s.domain, s.isNewName, s.wasSuspended = domain, true, false
+	w.begin(ctx)
 	return w
 }
 
-func (w *Watch) askBefore(ctx context.Context) {
-	var questions []question
-	asked := 0
-	for _, s := range w.sites {
-		if len(s.targets) == 0 {
-			continue
-		}
-		s.obstacle = whyNotAsked(s.before)
-		if s.after != nil && s.obstacle == nil {
-			s.obstacle = whyNotAsked(s.after)
-		}
-		if s.obstacle == nil && asked == maxSites {
-			s.obstacle = errTooMany
-		}
-		if s.obstacle != nil {
-			continue
-		}
-		asked++
-		for _, t := range s.targets {
-			questions = append(questions, question{site: s.before, names: s.before.Names(), path: t.oldPath, file: t.isFile(), reply: &t.was})
-		}
+// watchFiles adds a site whose files will be replaced. It returns nil if nothing serves sites.
+func (w *Watch) watchFiles(ctx context.Context, stored *site.Spec) *watched {
+	if render.WebServer(w.server) == nil {
+		return nil
 	}
-	w.asked = len(questions) > 0
-	ask(ctx, w.server, questions, false)
+	s := &watched{before: AsLastServed(w.server, stored), domain: stored.Domain, wasSuspended: stored.Suspended}
+	s.obstacle = whyNotAsked(&stored.Site)
+	s.setTargets(ctx, w.server, &s.before.Site)
+	w.sites = append(w.sites, s)
+	return s
 }
 
-// Compare asks again once the manager has the change. After WatchFiles, it reads the sites from the state.
-func (w *Watch) Compare(ctx context.Context) Result {
-	if w == nil {
-		return Result{}
-	}
+// begin makes the requests before files are replaced.
+func (w *Watch) begin(ctx context.Context) {
+	_, stopped := runningWebServer(w.server)
 	for _, s := range w.sites {
-		if s.after == nil {
-			s.after = w.stored(ctx, s.before.Domain)
+		if stopped != nil && !s.hasRules {
+			s.unrehearsed = stopped
 		}
 	}
-	w.sites = lists.Filter(w.sites, func(s *watched) bool { return s.after != nil })
-	for _, s := range w.sites {
-		s.targets = slices.DeleteFunc(s.targets, func(t *target) bool { return t.isStandIn(w.server.Root, s.after) })
-		s.targets = append(s.targets, newVariables(w.server.Root, s.before, s.after)...)
-	}
-	began := w.server.Now()
-	w.askAfter(ctx)
-	return w.judge(ctx, began)
-}
-
-// Predict describes what would be opened if a site got the files of another, or returns "". It goes by that site's answers.
-func Predict(ctx context.Context, server *local.Server, s, source *site.Site) string {
-	own := *s
-	own.Closed = nil // These patterns do not depend on its files.
-	w := WatchFiles(ctx, server, &own)
-	w.sites[0].after = source
-	w.askAfter(ctx)
-	for _, t := range w.sites[0].targets {
-		if t.isOpened() && !t.isStandIn(server.Root, source) {
-			return fmt.Sprintf("%s is protected (status %d), but %s is not", t.was.asked, t.was.status, t.is.asked)
-		}
-	}
-	return ""
+	w.rehearse(ctx, beforehand)
+	w.AskBefore(ctx)
 }
 
 // stored returns the site with a domain, or nil if it is gone.
-func (w *Watch) stored(ctx context.Context, domain string) *site.Site {
+func (w *Watch) stored(ctx context.Context, domain string) *site.Spec {
 	row, err := w.server.Store.SiteNamed(context.WithoutCancel(ctx), domain)
 	if err != nil {
 		w.server.Warnf("site %s: cannot compare its answers: %s", domain, fault.Message(err))
@@ -156,168 +125,180 @@ func (w *Watch) stored(ctx context.Context, domain string) *site.Site {
 	if row == nil || row.Deleted {
 		return nil
 	}
-	return &row.Site
+	return &row.Spec
 }
 
-// askAfter requests the URLs that were protected or working.
-func (w *Watch) askAfter(ctx context.Context) {
-	var questions []question
-	for _, s := range w.sites {
-		if s.obstacle == nil {
-			s.obstacle = whyNotAsked(s.after)
-		}
-		if s.obstacle != nil {
-			continue
-		}
-		names := slices.Concat(s.before.Names(), s.after.Names()) // A redirect may still lead to an alias that was removed.
-		for _, t := range s.targets {
-			if t.wasProtected() || t.wasWorking() {
-				questions = append(questions, question{site: s.after, names: names, path: t.newPath, file: t.isFile(), reply: &t.is})
+// side is one of the two versions in a comparison.
+type side bool
+
+const (
+	beforehand side = false
+	afterwards side = true
+)
+
+// inquiry returns the questions for one version of the site, whose replies go into the targets.
+func (s *watched) inquiry(version side, targets []*target) *inquiry {
+	if version == beforehand {
+		in := &inquiry{spec: s.before, names: s.before.Names()}
+		for _, t := range targets {
+			if t.oldPath != "" {
+				in.questions = append(in.questions, question{path: t.oldPath, file: t.isFile(), reply: &t.was})
 			}
 		}
+		return in
 	}
-	if w.asked && len(questions) == 0 {
+	// A redirect may still lead to an alias that was removed. The names of another site stay with that.
+	in := &inquiry{spec: s.after, names: s.after.Names()}
+	if !s.isNewName {
+		in.names = slices.Concat(s.before.Names(), in.names)
+	}
+	for i, t := range targets {
+		if i == 0 || t.wasProtected() {
+			in.questions = append(in.questions, question{name: t.name, path: t.newPath, file: t.isFile(), reply: &t.is})
+		}
+	}
+	return in
+}
+
+// rehearse has a second web server answer for one version of the sites.
+func (w *Watch) rehearse(ctx context.Context, version side) {
+	var inquiries []*inquiry
+	sites := map[*inquiry]*watched{}
+	for _, s := range w.sites {
+		if s.unrehearsed != nil {
+			continue
+		}
+		if in := s.inquiry(version, s.targets); len(in.questions) > 0 {
+			inquiries = append(inquiries, in)
+			sites[in] = s
+		}
+	}
+	for in, err := range rehearse(ctx, w.server, inquiries) {
+		sites[in].unrehearsed = err
+	}
+}
+
+// AskBefore asks the running web server what a rehearsal cannot tell. After WatchEdits, call it before the change.
+func (w *Watch) AskBefore(ctx context.Context) {
+	if w == nil {
+		return
+	}
+	var inquiries []*inquiry
+	for _, s := range w.sites {
+		s.live = s.liveTargets()
+		in := s.inquiry(beforehand, s.live)
+		if s.imported != nil {
+			in.at = s.imported.At
+		}
+		if s.obstacle == nil && len(in.questions) > 0 {
+			inquiries = append(inquiries, in)
+		}
+	}
+	w.asked = len(inquiries) > 0
+	ask(ctx, w.server, inquiries, false)
+}
+
+// liveTargets returns copies of the targets that the running web server has to answer for.
+func (s *watched) liveTargets() (live []*target) {
+	rehearsed := s.unrehearsed == nil
+	if rehearsed && (s.isNewName || s.isEdit && !s.mayChangePrograms()) {
+		return nil
+	}
+	for i, t := range s.targets {
+		reachesProgram := t.was.program != "" || t.is.program != ""
+		if rehearsed && i > 0 && (!reachesProgram || t.name != "" || t.speculative && t.kind != valuableFile) {
+			continue
+		}
+		again := *t
+		if !t.recorded {
+			again.was = reply{}
+		}
+		again.is = reply{}
+		live = append(live, &again)
+	}
+	return live
+}
+
+// askAfter asks the running web server for the URLs that were protected or working.
+func (w *Watch) askAfter(ctx context.Context) {
+	var inquiries []*inquiry
+	sites := map[*inquiry]*watched{}
+	for _, s := range w.sites {
+		telling := lists.Filter(s.live, func(t *target) bool { return t.wasProtected() || t.wasWorking() })
+		if s.obstacle == nil && len(telling) > 0 {
+			in := s.inquiry(afterwards, telling)
+			inquiries = append(inquiries, in)
+			sites[in] = s
+		}
+	}
+	if w.asked && len(inquiries) == 0 {
 		// The first round may have used up the reload that this change would have shared. After an error, the daemon reloads.
 		_ = AwaitReload(ctx, w.server)
 	}
-	failures := ask(ctx, w.server, questions, true)
-	for _, s := range w.sites {
-		s.failure = failures[s.after.Domain]
+	ask(ctx, w.server, inquiries, true)
+	for in, s := range sites {
+		s.failure = in.failure
 	}
 }
 
-// judge compares the replies. The second round of requests has begun at that time.
-func (w *Watch) judge(ctx context.Context, began time.Time) (result Result) {
-	for _, s := range w.sites {
-		add := func(list *[]Finding, text string) {
-			if text != "" {
-				*list = append(*list, Finding{Domain: s.before.Domain, Text: text, undo: s.undo})
-			}
-		}
-		opened := s.opened()
-		add(&result.Opened, opened)
-		if opened == "" {
-			add(&result.Doubts, s.doubt())
-		}
-		if broken := s.broken(); broken != "" {
-			add(&result.Broken, broken+"; "+w.lastError(ctx, s, began))
-		} else if s.undo != "" && undoApplication(s.before, s.after) != nil {
-			add(&result.Broken, s.failure) // The previous release hides this, but only until it stops.
-		}
+// Compare asks again once the manager has the change. After WatchFiles, it reads the sites from the state.
+func (w *Watch) Compare(ctx context.Context) Result {
+	if w == nil {
+		return Result{}
 	}
-	return result
+	w.sites = lists.Filter(w.sites, func(s *watched) bool { return s.isEdit || w.findAfter(ctx, s) })
+	replaced := &Watch{server: w.server, sites: lists.Filter(w.sites, func(s *watched) bool { return !s.isEdit })}
+	replaced.rehearse(context.WithoutCancel(ctx), afterwards) // An interrupt does not bring the old files back.
+	began := w.server.Now()
+	w.askAfter(ctx)
+	return w.judge(ctx, began)
 }
 
-// opened describes the first URL that the change has opened, or returns "".
-func (s *watched) opened() string {
-	i := slices.IndexFunc(s.targets, (*target).isOpened)
-	if i < 0 {
-		return ""
+// findAfter reads a site whose files have been replaced from the state, and reports whether it still exists.
+func (w *Watch) findAfter(ctx context.Context, s *watched) bool {
+	stored := w.stored(ctx, s.domain)
+	if stored == nil {
+		return false
 	}
-	t := s.targets[i]
-	if t.kind == newSecret {
-		return "visitors can download the variables file at " + t.is.asked
+	s.setAfter(w.server, stored)
+	s.targets = append(s.targets, newVariables(w.server.Root, &s.before.Site, &s.after.Site)...)
+	if s.unrehearsed != nil {
+		s.live = append(s.live, newVariables(w.server.Root, &s.before.Site, &s.after.Site)...)
 	}
-	return fmt.Sprintf("%s was protected (status %d), but is served after this change", t.is.asked, t.was.status)
+	return true
 }
 
-// doubt says why something may have been opened or broken although no answer shows that, or returns "".
-func (s *watched) doubt() string {
-	for _, t := range s.targets {
-		if t.was.status == http.StatusUnauthorized && t.is.status/100 < 5 && t.is.status != 0 && t.is.status != http.StatusUnauthorized {
-			return fmt.Sprintf("%s no longer asks for a password, and answers with status %d", t.is.asked, t.is.status)
-		}
-		if (t.kind == frontPage || t.kind == valuableFile) && !t.wasProtected() {
-			continue
-		}
-		if t.admitsLocal && t.was.works() && s.mayLoseRules() {
-			return fmt.Sprintf("cannot check that %s is still protected: \"Require local\" has let this server in", t.was.asked)
-		}
-		if why := cmp.Or(s.obstacle, t.whyUnknown()); why != nil {
-			return fmt.Sprintf("cannot check that %s is still protected: %s", urlOf(s.after, t.newPath), fault.Message(why))
-		}
+// Opens returns what a successor of the site in WatchFiles would open, as far as a rehearsal can tell. Its files must be
+// in place.
+func (w *Watch) Opens(ctx context.Context, successor site.Site) []Finding {
+	if w == nil || len(w.sites) == 0 {
+		return nil
 	}
-	for _, t := range s.targets {
-		missed, was := errors.AsType[notAsked](cmp.Or(t.was.err, t.is.err))
-		if was && !missed.serverIsOff {
-			return fmt.Sprintf("cannot check that %s still works: %s", urlOf(s.after, t.newPath), fault.Message(missed.error))
-		}
-	}
-	return ""
+	s := *w.sites[0]
+	s.after = rendered(w.server, successor)
+	trial := &Watch{server: w.server, sites: []*watched{&s}}
+	trial.rehearse(ctx, afterwards)
+	return trial.Foreseen().Opened
 }
 
-// mayLoseRules reports whether the change can replace the site's .htaccess files, or how they are read.
-func (s *watched) mayLoseRules() bool {
-	isEdit := s.undo != ""
-	return !isEdit || s.before.Htaccess != s.after.Htaccess || s.before.Docroot != s.after.Docroot || !s.after.ServesFiles()
-}
-
-// broken describes a front page that has stopped working, or returns "".
-func (s *watched) broken() string {
-	if len(s.targets) == 0 || s.obstacle != nil || !s.targets[0].wasWorking() {
-		return ""
-	}
-	if application := s.after.WebApplication(); application != nil && application.Stopped {
-		return ""
-	}
-	was, is := s.targets[0].was, s.targets[0].is
-	if is.works() || errors.As(is.err, new(notAsked)) {
-		return ""
-	}
-	now := fmt.Sprintf("answers with %d", is.status)
-	if is.err != nil {
-		now = "fails: " + fault.Message(is.err)
-	}
-	if is.last != is.asked {
-		now = "leads to " + fault.Shorten(is.last, 200) + ", which " + now
-	}
-	return fmt.Sprintf("%s answered with status %d, and now %s", is.asked, was.status, now)
-}
-
-// lastError describes the last error that a site has logged on this server since a time.
-func (w *Watch) lastError(ctx context.Context, s *watched, since time.Time) string {
-	var denied []string // The web server logs the comparison's own requests for these.
-	for _, t := range s.targets[1:] {
-		if t.newPath != "/" && t.is.status == http.StatusForbidden {
-			denied = append(denied, t.newPath)
-		}
-	}
-	line := weblog.LastError(ctx, w.server.Root, s.after, since, denied)
-	if line == "" {
-		return "it has logged no error"
-	}
-	return "its last error is: " + fault.Shorten(line, 400)
-}
-
-// Warn prints all findings as warnings. wayBack says how to undo an operation on files; an edit knows that itself.
-func (r Result) Warn(server *local.Server, wayBack string) {
-	for _, f := range r.Doubts {
-		server.Warnf("%s", f)
-	}
-	for _, f := range r.Opened {
-		server.Warnf("%s", f)
-	}
-	for _, f := range r.Broken {
-		server.Warnf("%s", f)
-		if f.undo != "" {
-			server.Hint("to go back: " + f.undo)
-		}
-	}
-	if wayBack != "" && len(r.Opened)+len(r.Broken) > 0 {
-		server.Hint(wayBack)
-	}
+// Import is a site that replaces a virtual host which iwx has not made.
+type Import struct {
+	Site    *site.Spec
+	At      netip.Addr // the address that the old virtual host is bound to, if any
+	MayMove bool       // the administrator has accepted that the front page changes
 }
 
 // PublicVariables returns the URLs at which visitors can download the variables files of a site's programs.
 func PublicVariables(ctx context.Context, server *local.Server, s *site.Site) (urls []string) {
-	if whyNotAsked(s) != nil {
+	targets := newVariables(server.Root, &site.Site{}, s)
+	if whyNotAsked(s) != nil || len(targets) == 0 {
 		return nil
 	}
-	targets := newVariables(server.Root, &site.Site{}, s)
-	questions := lists.Map(targets, func(t *target) question {
-		return question{site: s, names: s.Names(), path: t.newPath, file: true, reply: &t.is}
-	})
-	send(ctx, server, questions)
+	in := &inquiry{spec: &site.Spec{Site: *s}, names: s.Names()}
+	for _, t := range targets {
+		in.questions = append(in.questions, question{path: t.newPath, file: true, reply: &t.is})
+	}
+	_ = in.sendLive(ctx, server) // A web server that is down publishes nothing.
 	for _, t := range targets {
 		if t.isOpened() {
 			urls = append(urls, t.is.asked)

@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"iwx/lib/site"
@@ -39,8 +41,9 @@ func TestTargets(t *testing.T) {
 		"downloads/a.png": "x", "downloads/b.gif": "x", "downloads/c.zip": "x",
 		"jobs/.htaccess": "Deny from all\n", "jobs/send.php": "x", "jobs/.secret": "x",
 	})
-	got := pathsOf(findTargets(t.Context(), "", s, s))
-	want := []string{"/", "/jobs/", "/login.php", "/downloads/c.zip"} // The job is never run.
+	got := pathsOf(findTargets(t.Context(), "", s, s, templateRules{}))
+	want := []string{"/", "/jobs/", "/login.php", "/downloads/c.zip", // The job is never run.
+		"/.htaccess", "/jobs/.htaccess", "/jobs/.secret", "/index.php"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -53,7 +56,7 @@ func TestTargetsOfRewriteRules(t *testing.T) {
 			"RewriteCond %{REMOTE_ADDR} !=192.0.2.1\nRewriteRule ^cron\\.php - [F]\n",
 		"index.php": "x", "wp-login.php": "x", "cron.php": "x", "a.pdf": "x", "b.png": "x", "c.svg": "x", "private/offer.svg": "x",
 	})
-	got := pathsOf(findTargets(t.Context(), "", s, s))
+	got := pathsOf(findTargets(t.Context(), "", s, s, templateRules{}))
 	if !slices.Contains(got, "/private/offer.svg") || !slices.Contains(got, "/wp-login.php") || slices.Contains(got, "/cron.php") {
 		t.Errorf("got %q", got)
 	}
@@ -63,9 +66,10 @@ func TestTargetsAreBounded(t *testing.T) {
 	files := map[string]string{}
 	for i := range 250 {
 		files[fmt.Sprint(i, "/.htaccess")], files[fmt.Sprint(i, "/dump.sql")] = "Deny from all\n", "x"
+		files[fmt.Sprint(i, "/old.sql")] = "x"
 	}
 	s := siteWith(t, files)
-	if got := len(findTargets(t.Context(), "", s, s)); got != 1+maxDirectories+maxFiles {
+	if got := len(findTargets(t.Context(), "", s, s, templateRules{})); got > 1+maxDirectories+maxFiles+maxInternal {
 		t.Errorf("got %d targets", got)
 	}
 }
@@ -101,6 +105,31 @@ func TestOnlyProtectedURLsAreOpened(t *testing.T) {
 	} {
 		if c.isOpened() != c.opened {
 			t.Errorf("%+v", c)
+		}
+	}
+}
+
+func TestRulesOfTemplates(t *testing.T) {
+	const builtin = "<Directory \"/srv/a\">\nRequire all denied\n</Directory>\n"
+	for _, c := range []struct {
+		added     string
+		restricts bool
+		path      string // that it names
+		matches   string
+	}{
+		{added: "# Require valid-user\nHeader set X-Frame-Options sameorigin\nRequire all granted"},
+		{"<Location /admin>\nRequire valid-user\n</Location>", true, "/admin", "/admin/a.pdf"},
+		{"<Directory \"/srv/a/private\">\nRequire all denied\n</Directory>", true, "/private/", "/private/a.pdf"},
+		{"<LocationMatch \"^/staff(/|$)\">\nRequire ip 192.0.2.1\n</LocationMatch>", true, "/staff", "/staff/a.pdf"},
+		{"<Files notes.txt>\nRequire all denied\n</Files>", true, "", "/old/notes.txt"},
+		{"<FilesMatch \"\\.pdf$\">\nRequire all denied\n</FilesMatch>", true, "", "/old/a.pdf"},
+		{"location ^~ /admin/ {\nauth_basic staff;\n}", true, "/admin/", "/admin/a.pdf"},
+		{"location ~* \\.pdf$ { return 403; }", true, "", "/old/a.pdf"},
+	} {
+		rules := extraRules(builtin+c.added, builtin, "/srv/a")
+		matches := slices.ContainsFunc(rules.patterns, func(re *regexp.Regexp) bool { return re.MatchString(c.matches) })
+		if rules.restricts != c.restricts || strings.Join(rules.paths, " ") != c.path || matches != (c.matches != "") {
+			t.Errorf("%q: got %+v", c.added, rules)
 		}
 	}
 }

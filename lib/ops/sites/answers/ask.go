@@ -2,6 +2,7 @@ package answers
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,26 +23,37 @@ import (
 	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
 	"iwx/lib/site/visit"
+	"iwx/lib/site/weblog"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/panics"
 )
 
-// Each of the two rounds of a comparison ends within a minute, as iwx-site(8) says.
+// The limits of one round of a comparison.
 const (
-	readyLimit     = 40 * time.Second // for the web server to reload, and for web applications to start
-	requestsLimit  = 20 * time.Second // for all requests together
+	readyLimit     = 40 * time.Second // for the web server to reload, and for a web application to start
+	siteLimit      = 20 * time.Second // for all requests of one site
 	requestLimit   = 10 * time.Second // for one URL, with its redirects
-	requestsAtOnce = 4
+	sitesAtOnce    = 4
+	requestsAtOnce = 4 // for each of them
 )
 
 // comparedBytes is how much of a response has to equal a file. Many applications answer any URL with status 200.
 const comparedBytes = 512
 
+// inquiry has the questions for one version of a site.
+type inquiry struct {
+	spec      *site.Spec
+	names     []string   // within which redirects are followed
+	at        netip.Addr // where the running web server is asked; if it is not valid, at any of its addresses
+	questions []question
+	failure   string // why the site's web application has not passed its trial
+}
+
 // question is one URL to request.
 type question struct {
-	site  *site.Site
-	names []string // within which redirects are followed
+	name  string // "" for the site's domain
 	path  string
 	file  bool // the path names a file, whose content is the sign that it is served
 	reply *reply
@@ -53,6 +65,10 @@ type reply struct {
 	status      int    // 0 with an error, and before the request
 	served      bool
 	err         error
+
+	// These are only set in a rehearsal.
+	program    string // the script or the application that would have answered
+	isFallback bool   // that is not what the URL names, and may answer any URL
 }
 
 func (r reply) works() bool { return r.status != 0 && r.status < http.StatusBadRequest }
@@ -63,7 +79,8 @@ type notAsked struct {
 	serverIsOff bool // so no front page works, which is reported elsewhere
 }
 
-// whyNotAsked returns an error if a site's answers say nothing about its files, or if a request would leave this server.
+// whyNotAsked returns an error if the running web server's answers say nothing about a site's files, or if a request
+// would leave this server.
 func whyNotAsked(s *site.Site) error {
 	if s.Suspended {
 		return errors.New("the site is suspended")
@@ -80,30 +97,40 @@ func whyNotAsked(s *site.Site) error {
 	return fmt.Errorf("the request would be forwarded to %s", s.Proxy)
 }
 
-// ask waits until the web server has loaded all changes, and fills in the replies. After a change, it also waits for the
-// sites' web applications, and returns by domain why their trials have failed.
-func ask(ctx context.Context, server *local.Server, questions []question, changed bool) (failures map[string]string) {
-	if len(questions) == 0 {
-		return nil
+// ask waits until the running web server has loaded all changes, and fills in the replies. After a change, it also waits
+// for the sites' web applications.
+func ask(ctx context.Context, server *local.Server, inquiries []*inquiry, changed bool) {
+	if len(inquiries) == 0 {
+		return
 	}
-	defer server.AnnounceIfSlow("request pages of " + questions[0].site.Domain)()
-	ready, cancel := context.WithTimeout(ctx, readyLimit)
-	defer cancel()
-	err := AwaitReload(ready, server)
-	if err != nil {
-		giveUp(questions, err)
-		return nil
+	defer server.AnnounceIfSlow("request pages of " + subjectOf(inquiries))()
+	if err := AwaitReload(ctx, server); err != nil {
+		for _, in := range inquiries {
+			giveUp(in.questions, err)
+		}
+		return
 	}
-	failures = map[string]string{}
-	for _, q := range questions {
-		application := q.site.WebApplication()
-		_, started := failures[q.site.Domain]
-		if changed && application != nil && !application.Stopped && !started {
-			failures[q.site.Domain] = unit.On(server.Root, nil).AwaitStart(ready, q.site.Domain)
+	failures := panics.Each(len(inquiries), sitesAtOnce, func(i int) error {
+		in := inquiries[i]
+		if application := in.spec.WebApplication(); changed && application != nil && !application.Stopped {
+			ready, cancel := context.WithTimeout(ctx, readyLimit)
+			defer cancel()
+			in.failure = unit.On(server.Root, nil).AwaitStart(ready, in.spec.Domain)
+		}
+		return in.sendLive(ctx, server)
+	})
+	for i, err := range failures {
+		if err != nil {
+			giveUp(inquiries[i].questions, err)
 		}
 	}
-	send(ctx, server, questions)
-	return failures
+}
+
+func subjectOf(inquiries []*inquiry) string {
+	if len(inquiries) == 1 {
+		return inquiries[0].spec.Domain
+	}
+	return fmt.Sprintf("%d sites", len(inquiries))
 }
 
 // AwaitReload has the manager's web server load its pending changes without waiting for site.reload_interval. It fails if
@@ -151,49 +178,70 @@ func giveUp(questions []question, why error) {
 	}
 }
 
-// send makes the requests.
-func send(ctx context.Context, server *local.Server, questions []question) {
-	if len(questions) == 0 {
-		return
-	}
+// sendLive sends the requests to the running web server, whatever the site's name resolves to.
+func (in *inquiry) sendLive(ctx context.Context, server *local.Server) error {
 	web, err := runningWebServer(server)
 	if err != nil {
-		giveUp(questions, err)
-		return
+		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestsLimit)
+	in.send(ctx, server.Root, func(ctx context.Context, secure bool) (net.Conn, error) {
+		port := uint16(80)
+		if secure {
+			port = 443
+		}
+		address, err := web.LocalAddress(port)
+		if err != nil {
+			return nil, err
+		}
+		if in.at.IsValid() {
+			address = netip.AddrPortFrom(in.at, port)
+		}
+		var dialer net.Dialer
+		if address.Addr().Is4() {
+			dialer.LocalAddr = &net.TCPAddr{IP: net.ParseIP(weblog.ComparisonClient)}
+		}
+		return dialer.DialContext(ctx, "tcp", address.String())
+	})
+	return nil
+}
+
+// send makes the requests.
+func (in *inquiry) send(ctx context.Context, root string, dial vhost.Dial) {
+	ctx, cancel := context.WithTimeout(ctx, siteLimit)
 	defer cancel()
-	failures := panics.Each(len(questions), requestsAtOnce, func(i int) error {
-		*questions[i].reply = questions[i].send(ctx, server.Root, web)
+	failures := panics.Each(len(in.questions), requestsAtOnce, func(i int) error {
+		*in.questions[i].reply = in.request(ctx, root, in.questions[i], dial)
 		return nil
 	})
 	for i, err := range failures {
 		if err != nil {
-			giveUp(questions[i:i+1], err)
+			giveUp(in.questions[i:i+1], err)
 		}
 	}
 }
 
-func (q question) send(round context.Context, root string, web *vhost.Server) reply {
+func (in *inquiry) request(round context.Context, root string, q question, dial vhost.Dial) reply {
 	ctx, cancel := context.WithTimeout(round, requestLimit)
 	defer cancel()
-	visitor := visit.Visitor{Names: q.names, Header: http.Header{}}
-	visitor.Dial = func(ctx context.Context, secure bool) (net.Conn, error) { return dial(ctx, web, secure) }
-	visitor.Header.Set("User-Agent", "Mozilla/5.0 (iwx comparison)")
+	visitor := visit.Visitor{Names: in.names, Header: http.Header{}, Dial: dial}
+	visitor.Header.Set("User-Agent", weblog.ComparisonAgent)
 	visitor.Header.Set("X-Comparison-Key", "none") // The page cache and the shield pass on whatever looks like a credential.
+	file := fileAt(root, &in.spec.Site, q.path)
 	var content []byte
 	if q.file {
-		content = startOfFile(fileAt(root, q.site, q.path))
+		content = startOfFile(file)
 		visitor.Keep = len(content)
 	}
 
-	address := urlOf(q.site, q.path)
+	address := urlOf(&in.spec.Site, q.name, q.path)
 	answer, err := visitor.Follow(ctx, address)
 	r := reply{asked: address.String(), last: answer.URL.String()}
 	switch {
 	case err == nil:
 		r.status = answer.Status
 		r.served = answer.Status/100 == 2 && (!q.file || len(content) > 0 && bytes.Equal(answer.Start, content))
+		r.program, _ = url.PathUnescape(answer.Header.Get(programHeader))
+		r.isFallback = r.program != "" && (file == "" || !host.Within(r.program, file))
 	case round.Err() != nil:
 		r.err = notAsked{error: errors.New("the comparison has run out of time")}
 	case ctx.Err() != nil:
@@ -204,28 +252,13 @@ func (q question) send(round context.Context, root string, web *vhost.Server) re
 	return r
 }
 
-// dial connects to the manager's web server, whatever the site's name resolves to.
-func dial(ctx context.Context, web *vhost.Server, secure bool) (net.Conn, error) {
-	port := uint16(80)
-	if secure {
-		port = 443
-	}
-	address, err := web.LocalAddress(port)
-	if err != nil {
-		return nil, err
-	}
-	var dialer net.Dialer
-	if address.Addr().Is4() && address.Addr().IsLoopback() { // Many access rules make an exception for 127.0.0.1.
-		dialer.LocalAddr = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}
-	}
-	return dialer.DialContext(ctx, "tcp", address.String())
-}
-
-func urlOf(s *site.Site, path string) *url.URL {
+// urlOf returns the URL of a path at one of a site's names, or with "" at its domain.
+func urlOf(s *site.Site, name, path string) *url.URL {
+	address := &url.URL{Scheme: "http", Host: cmp.Or(name, s.Domain), Path: path}
 	if s.Certificate != "" {
-		return &url.URL{Scheme: "https", Host: s.Domain, Path: path}
+		address.Scheme = "https"
 	}
-	return &url.URL{Scheme: "http", Host: s.Domain, Path: path}
+	return address
 }
 
 // startOfFile returns the first bytes of a regular file, or nil. They are only compared, and never shown.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"net/http"
 	"path"
 	"path/filepath"
@@ -23,10 +22,11 @@ import (
 
 // The limits of one site's list.
 const (
-	maxDirectories = 20
-	maxFiles       = 20
-	filesPerRule   = 2
-	maxValuable    = 5               // files that no known rule denies
+	maxDirectories = 200
+	maxFiles       = 200
+	filesPerRule   = 2               // besides the valuable ones
+	maxValuable    = 50              // files that no known rule denies
+	maxInternal    = 5               // hidden files, and scripts whose source is requested
 	maxRules       = 200             // that are matched against files
 	maxCandidates  = 5000            // files that they are matched against
 	maxPattern     = 2000            // bytes of a rule's regular expression
@@ -38,6 +38,7 @@ type kind int
 
 const (
 	frontPage    kind = iota
+	controlPage       // it only shows that the site answers
 	guardedPage       // a directory with a password or an access rule, or a script with a password of its own
 	guardedFile       // a rule may deny it, depending on the request
 	valuableFile      // such as a dump or a log, which a template or any rewrite rule may hide
@@ -49,8 +50,12 @@ const (
 type target struct {
 	kind             kind
 	oldPath, newPath string
+	name             string // a new alias to request it from after the change; "" for the site's domain
 	was, is          reply
 
+	speculative bool // no rule is known to protect it
+	named       bool // a virtual host names this URL, which need not be that of a file
+	recorded    bool // it was protected by files that are gone, so only its status is known of the time before
 	closed      bool // the rule of this directory denies it to everybody
 	admitsLocal bool // it lets in requests from the server itself, such as those of the comparison
 }
@@ -60,12 +65,20 @@ func (t *target) isFile() bool { return t.kind >= guardedFile }
 func (t *target) wasWorking() bool { return t.kind == frontPage && t.was.works() }
 
 func (t *target) wasProtected() bool {
+	if t.recorded {
+		return true
+	}
 	switch t.kind {
+	case controlPage:
+		return false
 	case newSecret:
 		return true
 	case frontPage: // Status 403 usually means that it has no index file.
 		return t.was.status == http.StatusUnauthorized
 	case valuableFile:
+		if t.was.program != "" {
+			return true
+		}
 		// A site without a certificate may redirect to HTTPS, where another host answers.
 		isOwnAnswer := strings.HasPrefix(t.was.last, "https:") == strings.HasPrefix(t.was.asked, "https:")
 		return isOwnAnswer && slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound}, t.was.status)
@@ -75,7 +88,12 @@ func (t *target) wasProtected() bool {
 	return t.was.status == http.StatusUnauthorized || t.was.status == http.StatusForbidden
 }
 
-func (t *target) isOpened() bool { return t.wasProtected() && t.is.served }
+func (t *target) isOpened() bool {
+	if t.is.isFallback && t.was.status != http.StatusUnauthorized && !t.named {
+		return false // Only the real program can tell whether it has anything there.
+	}
+	return t.wasProtected() && t.is.served
+}
 
 // whyUnknown returns an error if the replies do not show whether something has been opened.
 func (t *target) whyUnknown() error {
@@ -173,20 +191,29 @@ func newVariables(root string, before, after *site.Site) (list []*target) {
 // search collects the targets of a site.
 type search struct {
 	old, new layout
+	newRoot  string           // the real path of the document root after the change; "" if it is not served
 	served   bool             // visitors got the files of the document root before the change
+	template templateRules    // of the virtual host before the change
 	reopened []*regexp.Regexp // the patterns that the administrator has stopped closing
 	seen     map[string]bool  // by URL path
 	pages    []*target
 	files    []*target
+	guesses  []*target // the speculative ones
 }
 
-// findTargets returns the front page of a site, and a bounded list of what seems to be protected.
-func findTargets(ctx context.Context, root string, before, after *site.Site) []*target {
-	s := &search{old: layoutOf(root, before), new: layoutOf(root, after), served: before.ServesFiles(), seen: map[string]bool{}}
+// findTargets returns the front page of a site, and a bounded list of what may be protected. before can be another site,
+// which has served the same files.
+func findTargets(ctx context.Context, root string, before, after *site.Site, template templateRules) []*target {
+	s := &search{old: layoutOf(root, before), new: layoutOf(root, after), seen: map[string]bool{}}
+	s.served, s.template = before.ServesFiles(), template
+	if after.ServesFiles() {
+		s.newRoot = realPath(root, after, after.RelativeRoot())
+	}
+	isSameSite := before.Domain == after.Domain
 	var closed []*regexp.Regexp
 	for _, pattern := range before.Closed {
 		re := webconf.Compile(pattern)
-		if re != nil && slices.Contains(after.Closed, pattern) {
+		if re != nil && (!isSameSite || slices.Contains(after.Closed, pattern)) {
 			closed = append(closed, re)
 		} else if re != nil {
 			s.reopened = append(s.reopened, re)
@@ -202,12 +229,61 @@ func findTargets(ctx context.Context, root string, before, after *site.Site) []*
 			docroots = lists.AppendNew(docroots, docroot)
 		}
 	}
+	s.addNamed(root, before)
 	for _, docroot := range docroots {
 		s.scan(ctx, docroot, closed)
 	}
 	slices.SortStableFunc(s.pages, func(a, b *target) int { return cmp.Compare(len(a.newPath), len(b.newPath)) })
+	return slices.Concat(s.frontPages(isSameSite), s.pages[:min(len(s.pages), maxDirectories)],
+		s.files[:min(len(s.files), maxFiles)], s.guesses[:min(len(s.guesses), maxDirectories)])
+}
+
+// frontPages returns the front page, and its former URL if the new document root was a subdirectory.
+func (s *search) frontPages(isSameSite bool) []*target {
 	front := &target{kind: frontPage, oldPath: "/", newPath: "/"}
-	return slices.Concat([]*target{front}, s.pages[:min(len(s.pages), maxDirectories)], s.files[:min(len(s.files), maxFiles)])
+	if s.newRoot == "" {
+		return []*target{front}
+	}
+	formerPath := s.old.pathOf(s.newRoot)
+	if formerPath == "" && !isSameSite {
+		front.kind = controlPage
+	}
+	if formerPath == "" || formerPath == "/" {
+		return []*target{front}
+	}
+	return []*target{front, {kind: frontPage, oldPath: formerPath + "/", newPath: "/", speculative: true}}
+}
+
+// withAliases adds a copy of the targets for each alias that is new, since a rule may depend on the name.
+func withAliases(targets []*target, before, after *site.Site) []*target {
+	all := slices.Clip(targets)
+	for _, alias := range after.Aliases {
+		if slices.Contains(before.Names(), alias) {
+			continue
+		}
+		for _, t := range targets {
+			again := *t
+			again.name = strings.Replace(alias, "*", "iwx-comparison", 1)
+			all = append(all, &again)
+		}
+	}
+	return all
+}
+
+// recordedTargets returns what a suspended site protected before its files were replaced.
+func recordedTargets(root string, suspended, resumed *site.Site) (list []*target) {
+	if suspended.LastServed == nil {
+		return nil
+	}
+	for _, protected := range suspended.LastServed.Protected {
+		t := &target{kind: guardedPage, newPath: protected.Path, recorded: true, was: reply{status: protected.Status}}
+		if protected.IsFile {
+			t.kind = deniedFile
+		}
+		t.named = !protected.IsFile && fileAt(root, resumed, protected.Path) == "" && !strings.HasSuffix(protected.Path, "/")
+		list = append(list, t)
+	}
+	return list
 }
 
 // add adds a file or a directory to a list, unless it has no URL after the change. suffix ends its URL path.
@@ -230,7 +306,7 @@ func (s *search) wasInReach(file string) bool { return s.served && s.old.pathOf(
 // isStandIn reports whether the answer for a directory cannot be its content, and is that of an application which answers
 // any URL. That is so if the directory is gone, or if nobody was meant to visit it and the site no longer serves files.
 func (t *target) isStandIn(root string, after *site.Site) bool {
-	if t.kind != guardedPage {
+	if t.kind != guardedPage || t.named {
 		return false
 	}
 	if after.ServesFiles() {
@@ -248,6 +324,9 @@ var (
 
 	// entrance matches the scripts that only show a form, such as wp-login.php and adminer.php.
 	entrance = input.Pattern(`(?i)(login|adminer)[^/]*$`)
+
+	// harmless matches the scripts that can be requested to see whether their source is sent.
+	harmless = input.Pattern(`^/(index|(wp-)?config)\.php$`)
 )
 
 // scan adds what the rules in a document root apply to. closed has the patterns of site.Settings.Closed.
@@ -256,10 +335,12 @@ func (s *search) scan(ctx context.Context, docroot string, closed []*regexp.Rege
 	if err != nil {
 		return // The front page shows that.
 	}
-	var candidates, scripts []string
+	var candidates, scripts, hidden []string
 	for _, name := range names {
 		switch {
-		case strings.Contains("/"+name, "/."), s.new.pathOf(path.Join(docroot, name)) == "": // No site serves hidden files.
+		case s.new.pathOf(path.Join(docroot, name)) == "":
+		case strings.Contains("/"+name, "/."):
+			hidden = append(hidden, "/"+name)
 		case script().MatchString(name):
 			scripts = append(scripts, "/"+name)
 		default:
@@ -285,7 +366,11 @@ func (s *search) scan(ctx context.Context, docroot string, closed []*regexp.Rege
 	for i, rule := range rules {
 		if rule.CoversDirectory() {
 			page := target{kind: guardedPage, closed: rule.Pattern != "", admitsLocal: local[rule.File]}
-			s.add(&s.pages, page, path.Join(docroot, path.Dir(rule.File)), "/")
+			dir := path.Join(docroot, path.Dir(rule.File))
+			if s.newRoot != "" && host.Within(s.newRoot, dir) { // The rule stays behind above the new document root.
+				dir = s.newRoot
+			}
+			s.add(&s.pages, page, dir, "/")
 		}
 		if i >= maxRules || len(rule.Scope)+len(rule.Hint) > maxPattern || ctx.Err() != nil {
 			continue
@@ -303,8 +388,24 @@ func (s *search) scan(ctx context.Context, docroot string, closed []*regexp.Rege
 			s.addScript(docroot, lists.Filter(narrow(scripts, rule.Hint), scope.MatchString), rule)
 		}
 	}
+	s.addMatched(docroot, candidates, scripts)
 	s.addValuable(docroot, candidates)
 	copy(s.files[known:], valuableFirst(s.files[known:], func(t *target) string { return t.newPath }))
+	s.addInternal(docroot, hidden, scripts)
+}
+
+// addInternal adds a few of the files that every virtual host is expected to keep to itself.
+func (s *search) addInternal(docroot string, hidden, scripts []string) {
+	hidden = lists.Filter(hidden, func(name string) bool {
+		return !strings.HasPrefix(name, "/.well-known/") && !script().MatchString(name)
+	})
+	for _, names := range [][]string{hidden, lists.Filter(scripts, harmless().MatchString)} {
+		for _, name := range names[:min(len(names), maxInternal)] {
+			if file := path.Join(docroot, name); s.wasInReach(file) {
+				s.add(&s.guesses, target{kind: deniedFile, speculative: true}, file, "")
+			}
+		}
+	}
 }
 
 // narrow returns the names that match a pattern, or all if none does.
@@ -320,18 +421,22 @@ func narrow(names []string, pattern string) []string {
 	return matching
 }
 
-// addSamples adds the first few files that match, each with another extension.
+// addSamples adds the valuable files that match, and the first few others, each with another extension.
 func (s *search) addSamples(k kind, docroot string, candidates []string, scope *regexp.Regexp) {
 	samples := map[string]string{}
-	for _, name := range candidates {
-		if len(samples) == filesPerRule {
+	var names []string
+	for _, name := range candidates { // The valuable ones come first.
+		isValuable := valuable().MatchString(path.Ext(name))
+		if len(samples) >= filesPerRule && !isValuable || len(names) == maxFiles {
 			break
 		}
-		if samples[path.Ext(name)] == "" && scope.MatchString(name) {
+		if (isValuable || samples[path.Ext(name)] == "") && scope.MatchString(name) {
 			samples[path.Ext(name)] = name
+			names = append(names, name)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Values(samples)) {
+	slices.Sort(names)
+	for _, name := range names {
 		file := path.Join(docroot, name)
 		sample := target{kind: k}
 		if !s.wasInReach(file) && !valuable().MatchString(name) {
@@ -341,17 +446,17 @@ func (s *search) addSamples(k kind, docroot string, candidates []string, scope *
 	}
 }
 
-// addValuable adds the first few valuable files that are not listed yet, one for each directory and extension.
+// addValuable adds the first valuable files that are not listed yet.
 func (s *search) addValuable(docroot string, candidates []string) {
-	sampled := map[string]bool{}
+	added := 0
 	for _, name := range candidates {
-		if len(sampled) == maxValuable || !valuable().MatchString(name) {
+		if added == maxValuable || !valuable().MatchString(name) {
 			return
 		}
-		file, group := path.Join(docroot, name), path.Dir(name)+"/*"+path.Ext(name)
-		if s.wasInReach(file) && !s.seen[s.new.pathOf(file)] && !sampled[group] {
-			sampled[group] = true
-			s.add(&s.files, target{kind: valuableFile}, file, "")
+		file := path.Join(docroot, name)
+		if s.wasInReach(file) && !s.seen[s.new.pathOf(file)] {
+			added++
+			s.add(&s.files, target{kind: valuableFile, speculative: true}, file, "")
 		}
 	}
 }

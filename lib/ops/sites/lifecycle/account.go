@@ -104,8 +104,8 @@ func lockAccount(ctx context.Context, server *local.Server, user string, dryRun 
 }
 
 // Suspend sets or lifts the suspension of a whole account. Sites and mailboxes that are suspended by themselves stay so.
-// Repeating it completes an interrupted run.
-func Suspend(ctx context.Context, server *local.Server, user string, suspended bool, w await.Flags) error {
+// publish is as in sites.Change. Repeating it completes an interrupted run.
+func Suspend(ctx context.Context, server *local.Server, user string, suspended, publish bool, w await.Flags) error {
 	editor, a, err := lockAccount(ctx, server, user, false)
 	done := "resumed"
 	if suspended {
@@ -124,6 +124,7 @@ func Suspend(ctx context.Context, server *local.Server, user string, suspended b
 		return err
 	}
 	p := plan.New(ctx, editor)
+	p.Change.Publish = publish
 	for _, row := range lists.Filter(a.Rows, func(row state.SiteRow) bool { return !row.Deleted }) {
 		s := row.Site
 		if s.AccountSuspended = suspended; suspended {

@@ -112,9 +112,10 @@ func (r *Renaming) planAddress(ctx context.Context, old *site.Site, domain strin
 	}
 }
 
-// Run renames the site, and waits up to timeout until no node serves the old domain.
-func (r *Renaming) Run(ctx context.Context, timeout time.Duration) error {
+// Run renames the site, and waits up to timeout until no node serves the old domain. publish is as in sites.Change.
+func (r *Renaming) Run(ctx context.Context, publish bool, timeout time.Duration) error {
 	server := r.editor.Server
+	r.change.Publish = publish
 	old, renamed := r.change.Specs[0], r.change.Specs[1]
 	w := await.Flags{Asked: true, Timeout: timeout}
 	seq, err := cascade.Commit(ctx, r.editor, r.change, "renamed site "+old.Domain+" to "+renamed.Domain, w)

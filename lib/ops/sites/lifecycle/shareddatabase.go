@@ -57,6 +57,8 @@ func (d *Deletion) leaveDatabase(ctx context.Context, domain string) error {
 	if err := p.Update(row, s); err != nil {
 		return err
 	}
+	p.Change.Specs[0].VHost = row.VHost // A changed template must neither open anything nor hold up the deletion.
+	p.Change.Routine = true
 	if _, err := d.editor.Commit(ctx, p.Change, false); err != nil {
 		return err
 	}

@@ -92,6 +92,9 @@ func (p *Plan) newUser(s *site.Site, name string) (err error) {
 			"move it out of the way, or choose another user: --user NAME")
 	case found:
 		s.UID = owner
+		if former != nil && p.Change.Inherits[s.Domain] == "" { // The domain may have another owner by now.
+			p.Change.Inherits[s.Domain] = s.Domain
+		}
 		return nil
 	}
 	p.Change.NewHomes[s.Domain] = true

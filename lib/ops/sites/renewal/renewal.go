@@ -265,6 +265,7 @@ func (r *renewal) change(list []*certificate) error {
 	defer editor.Unlock()
 	p := plan.New(r.ctx, editor)
 	ch := p.Change
+	ch.Routine = true
 	var domains []string
 	for _, cert := range list {
 		row, err := r.Store.SiteNamed(r.ctx, cert.Domain)

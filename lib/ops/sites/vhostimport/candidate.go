@@ -15,6 +15,7 @@ import (
 	"iwx/lib/site/account"
 	"iwx/lib/site/vhost"
 	"iwx/lib/site/webconf"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
@@ -137,9 +138,25 @@ func (i *Importer) Plan() (*sites.Change, error) {
 		}
 		i.checkDifferences(cand)
 	}
-	i.checkSharedFiles()
+	return i.planRemaining()
+}
 
-	// Plan again with only the candidates that are left.
+// PlanWithout plans the import again without the virtual hosts whose front pages it has broken. It returns nil if none
+// is left.
+func (i *Importer) PlanWithout(broken *sites.BrokenImport) (*sites.Change, error) {
+	for _, finding := range broken.Findings {
+		for _, cand := range i.Chosen {
+			if !cand.Skipped() && cand.Site.Domain == finding.Domain {
+				cand.addObstacle(errors.New(finding.Text))
+			}
+		}
+	}
+	return i.planRemaining()
+}
+
+// planRemaining returns the change for the candidates without obstacles, or nil if there are none.
+func (i *Importer) planRemaining() (*sites.Change, error) {
+	i.checkSharedFiles()
 	var requests []plan.Request
 	for _, cand := range i.Chosen {
 		if i.options.Own {
@@ -240,6 +257,7 @@ func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
 	if err := i.readContent(cand); err != nil {
 		return err
 	}
+	cand.addObstacle(checkWordPress(cand.From))
 
 	if _, err := site.ParseAliases("", cand.Names); err != nil || len(cand.Names) == 0 {
 		if len(cand.Obstacles) == 0 { // else these say so
@@ -285,6 +303,19 @@ func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
 		}
 	}
 	return nil
+}
+
+// checkWordPress fails if WordPress in a document root reads its settings from the directory above. The copy would lack
+// them, and offer anybody its installer, which must not be online even while the front page is compared.
+func checkWordPress(root string) error {
+	const settings = "wp-config.php"
+	above := filepath.Join(filepath.Dir(root), settings)
+	isWordPress := root != "" && atomicfile.Exists(filepath.Join(root, "wp-load.php"))
+	if !isWordPress || atomicfile.Exists(filepath.Join(root, settings)) || !atomicfile.Exists(above) {
+		return nil
+	}
+	return fault.Hint(fault.New(fault.Failed, "has its %s above the document root, so the copy would show WordPress's installer", settings),
+		"move it first: mv %s %s", queue.Quote(above), queue.Quote(root+"/"))
 }
 
 // findLost adds to cand.Unsupported the directives that apply to the old virtual host through the path of its files,

@@ -92,6 +92,7 @@ func (i *Importer) compare(p *plan.Plan, list []*Candidate) error {
 		return nil
 	}
 	i.editor.Warnf("%s: cannot compare its responses before and after: %s", cand.Subject(), oneLine(err))
+	cand.Front = &sites.FrontPage{At: cand.Address()}
 	i.findLost(cand, p.Change.Spec(cand.Site.Domain), cand.Content.Access)
 	return nil
 }
@@ -252,6 +253,10 @@ func (i *Importer) planModel(p *plan.Plan, m *model) (*site.Spec, error) {
 // removes from the lost directives (Unsupported) those whose effect the answers would have shown.
 func (i *Importer) compareAnswers(m *model) {
 	m.Differences = append(m.differences(), m.outsideFiles()...)
+	if status := m.oldAnswers[slices.Index(m.pages, probedPath{path: "/", kind: real})].Status; status > 0 && status < 400 {
+		moves := slices.ContainsFunc(m.Differences, func(d Difference) bool { return d.Path == "/" })
+		m.Front = &sites.FrontPage{At: m.Address(), MayMove: moves}
+	}
 	opens := slices.ContainsFunc(m.Differences, func(d Difference) bool { return d.Opens && !listsPath(i.options.Open, d.Path) })
 	if !opens {
 		m.Unsupported = slices.DeleteFunc(slices.Clone(m.Unsupported), func(text string) bool { return slices.Contains(m.Observable, text) })
