@@ -262,7 +262,9 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		c.addWeb(&profile)
 		c.addLocalhost(&profile)
 		c.addPasswords(&profile)
-		c.addHiddenProcesses(&profile)
+		if !n.IsBehindProtocol() {
+			c.addHiddenProcesses(&profile)
+		}
 		// Some nodes alert the administrators when the manager is silent.
 		var alerts []string
 		if slices.Contains(reporters, n.ID) {

@@ -27,8 +27,8 @@ import (
 // ManagerSteps returns the steps that make this server the manager id.
 func (here *Host) ManagerSteps(id *cluster.Identity) []Step {
 	return []Step{
-		here.nftablesStep(), here.stateStep(), here.MakeDirectories(), here.configStep(), here.firewallStep(), here.keysStep(),
-		here.engineStep(), here.managerStep(id), here.UnitStep(local.DaemonUnit, BackupTimer),
+		here.nftablesStep(), here.stateStep(), here.MakeDirectories(), here.configStep(), here.firewallStep(), here.processesStep(),
+		here.keysStep(), here.engineStep(), here.managerStep(id), here.UnitStep(local.DaemonUnit, BackupTimer),
 	}
 }
 

@@ -96,3 +96,8 @@ func remount(ctx context.Context, options string) error {
 	_, err := command.Combined(ctx, "mount", "-o", "remount"+options, "/proc")
 	return err
 }
+
+// CheckKernel fails if the options of /proc cannot be changed, as in some containers.
+func CheckKernel(ctx context.Context) error {
+	return remount(ctx, "")
+}
