@@ -79,7 +79,7 @@ type Queue struct {
 type Backup struct {
 	Keep int `toml:"keep" scope:"cluster" default:"7" min:"0" max:"365" doc:"Number of daily backups to keep on the manager and on each node. 0 disables them, and deletes the nodes' copies."`
 
-	Repository  string `toml:"repository" scope:"cluster" default:"" rule:"repository" doc:"The restic(1) repository for hourly snapshots of site files and mailboxes: a path, or a location such as sftp:backup@store.example:/srv/iwx or s3:s3.example.net/iwx. The first snapshot creates it. If empty, no snapshots are taken."`
+	Repository  string `toml:"repository" scope:"cluster" default:"" rule:"repository" doc:"The restic(1) repository for hourly snapshots of site files, databases and mailboxes: a path, or a location such as sftp:backup@store.example:/srv/iwx or s3:s3.example.net/iwx. The first snapshot creates it. If empty, no snapshots are taken."`
 	Environment string `toml:"environment" scope:"cluster" default:"" rule:"path" doc:"File with the repository's credentials, if it needs any: one restic(1) environment variable per line, such as AWS_ACCESS_KEY_ID=NAME. The manager's backups include this file."`
 	KeepHourly  int    `toml:"keep_hourly" scope:"cluster" default:"24" min:"1" max:"10000" doc:"Number of hours for which every snapshot is kept."`
 	KeepDaily   int    `toml:"keep_daily" scope:"cluster" default:"14" min:"1" max:"10000" doc:"Number of days for which one snapshot per day is kept."`
@@ -91,7 +91,7 @@ type Backup struct {
 
 	ExcludeDatabases []string `toml:"exclude_databases" scope:"cluster" doc:"Databases on the manager's MariaDB that snapshots leave out, or * for all. It applies only to those that iwx did not create."`
 
-	SkipCaches bool          `toml:"skip_caches" scope:"cluster" default:"true" doc:"Leave out the content of directories with a CACHEDIR.TAG, except for virtual environments and document roots."`
+	SkipCaches bool          `toml:"skip_caches" scope:"cluster" default:"true" doc:"Leave out the content of directories with a CACHEDIR.TAG, except for virtual environments, homes, document roots and the directories of site programs."`
 	AppendOnly bool          `toml:"append_only" scope:"cluster" default:"false" doc:"Never delete from the repository. Set this if its server does not allow deletions, and remove old snapshots there."`
 	Timeout    time.Duration `toml:"timeout" scope:"cluster" default:"10m" min:"1s" max:"24h" doc:"Give up when restic(1) has made no progress for this long."`
 }
