@@ -14,7 +14,7 @@ override VERSION := $(or $(VERSION),$(shell ./packaging/version))
 TOOLS   := iwx-account iwx-backup iwx-cluster-setup iwx-database iwx-dns iwx-lb iwx-mail iwx-metrics iwx-node iwx-queue iwx-queued iwx-site iwx-standby
 GO      ?= go
 LDFLAGS := -s -w $(VERSION:%=-X iwx/lib/sys/suite.Version=%)
-NFPM    := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.45.0
+NFPM    := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.1
 export CGO_ENABLED ?= 0
 
 # The same flags for every build: with different ones, Go compiles every package again.

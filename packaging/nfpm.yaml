@@ -35,7 +35,7 @@ deb:
 rpm:
   group: System Environment/Daemons
   summary: Command queue and membership for a cluster of web servers
-  compression: zstd:fastest # likewise
+  compression: zstd:1 # likewise
   buildhost: localhost # the default is the name of the machine, with which no two builds are equal
 
 overrides:

@@ -65,8 +65,7 @@ func decode(data []byte) (*Account, error) {
 		return nil, fmt.Errorf("line %d: %w", line(e.Offset), e)
 	}
 	if e, is := errors.AsType[*json.UnmarshalTypeError](err); is {
-		field := strings.NewReplacer("UserSettings.", "", "Settings.", "").Replace(e.Field) // The file has no such keys.
-		return nil, fmt.Errorf("line %d: %.100s cannot be a JSON %.30s", line(e.Offset), cmp.Or(field, "the account"), e.Value)
+		return nil, fmt.Errorf("line %d: %.100s cannot be a JSON %.30s", line(e.Offset), cmp.Or(e.Field, "the account"), e.Value)
 	}
 	switch {
 	case err == io.EOF || err == io.ErrUnexpectedEOF:

@@ -45,7 +45,7 @@ func TestReadRefusesDescriptions(t *testing.T) {
 		{`"version": 1`, `"version": 2, "new": 1`, "needs a newer iwx"},
 		{`"user"`, `"usr"`, `unknown field "usr"`},
 		{`"ann",`, `"ann"`, "line 2: invalid character"},
-		{`"yes"`, `8.1`, "line 3: sites.php cannot be a JSON number"},
+		{`"yes"`, `8.1`, "line 3: sites.0.php cannot be a JSON number"},
 		{`"/home/ann"`, `"/etc/cron.d"`, `old_home "/etc/cron.d"`},
 		{`@daily`, `@never`, "crontab"},
 		{`home/web`, `home/../../x`, `docroot "home/../../x"`},

@@ -11,9 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/mattn/go-runewidth"
 	"github.com/olekukonko/tablewriter"
-	"github.com/olekukonko/tablewriter/pkg/twwidth"
 	"github.com/olekukonko/tablewriter/renderer"
 	"github.com/olekukonko/tablewriter/tw"
 
@@ -329,7 +327,6 @@ func draw(b *bytes.Buffer, heads []string, cells [][]string, after map[int][]str
 		table.Header(heads)
 	}
 	err := cmp.Or(table.Bulk(cells), table.Render())
-	twwidth.SetCondition(runewidth.NewCondition()) // clears its cache, which grows with every cell
 	if err != nil {
 		return fmt.Errorf("table: %w", err)
 	}

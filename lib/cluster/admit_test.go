@@ -247,8 +247,7 @@ func TestJoinWhileRecovering(t *testing.T) {
 
 // failures returns the names of the failed checks in a refusal.
 func failures(err error) (names []string) {
-	var r *cluster.Refusal
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*cluster.Refusal](err); ok {
 		for _, c := range r.Checks {
 			if c.Status == prereq.Fail {
 				names = append(names, c.Name)

@@ -139,8 +139,7 @@ func FuzzJoinRequest(f *testing.F) {
 		req.TokenID = token.ID.String()
 		l.hosts++
 		_, err := l.Join(t.Context(), addr(l.hosts), &req)
-		var r *cluster.Refusal
-		if !errors.As(err, &r) {
+		if _, ok := errors.AsType[*cluster.Refusal](err); !ok {
 			t.Errorf("got %v, want a refusal", err)
 		}
 	})

@@ -41,11 +41,8 @@ const publicRole = "PUBLIC"
 
 // splitDefiner returns the parts of a definer as information_schema shows it. A role has no host.
 func splitDefiner(definer string) (user, host string) {
-	at := strings.LastIndexByte(definer, '@')
-	if at < 0 {
-		return definer, ""
-	}
-	return definer[:at], definer[at+1:]
+	user, host, _ = strings.CutLast(definer, "@")
+	return user, host
 }
 
 func (g Grantee) isDefiner(definer string) bool {

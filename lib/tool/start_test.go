@@ -12,7 +12,7 @@ import (
 )
 
 // TestStart: a package does little while a program starts, since every tool pays for it each time. It makes regular
-// expressions and templates at their first use. If it is a library, an earlier version may do less.
+// expressions and templates at their first use.
 func TestStart(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^$")
 	cmd.Env = append(os.Environ(), "GODEBUG=inittrace=1")
@@ -32,6 +32,12 @@ func TestStart(t *testing.T) {
 		if strings.HasPrefix(name, "iwx/") {
 			most = 10_000
 			own++
+		}
+		switch name {
+		case "github.com/olekukonko/tablewriter/pkg/twwidth":
+			most = 700_000 // It allocates its cache of 8,192 widths in advance, which a program cannot turn off.
+		case "encoding/gob":
+			most = 200_000 // Its use of reflection makes the runtime list all types of the program.
 		}
 		if bytes > most {
 			t.Errorf("%s allocates %d bytes when a program starts, and the most is %d", name, bytes, most)

@@ -9,6 +9,8 @@ package main
 
 import (
 	"bytes"
+	"crypto/md5"
+	"crypto/sha1"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -99,8 +101,10 @@ func (s setting) compressDeb(deb []byte) ([]byte, error) {
 type section []byte
 
 const (
-	leadSize, introSize, entrySize   = 96, 16, 16
-	sizeTag, compressorTag, flagsTag = 1000, 1125, 1126
+	leadSize, introSize, entrySize = 96, 16, 16
+
+	sha1Tag, sha256Tag, sizeTag, md5Tag       = 269, 273, 1000, 1004 // in the signature
+	compressorTag, flagsTag, payloadDigestTag = 1125, 1126, 5092     // in the header
 )
 
 func number(b []byte) int { return int(binary.BigEndian.Uint32(b)) }
@@ -119,9 +123,19 @@ func (s section) find(tag int) (offset, values []byte) {
 	return nil, nil
 }
 
+// replace overwrites the value of a tag with another one of the same length.
+func (s section) replace(tag int, value []byte) error {
+	_, values := s.find(tag)
+	if values == nil {
+		return fmt.Errorf("tag %d is missing", tag)
+	}
+	copy(values, value)
+	return nil
+}
+
 // label names the compressor in an RPM header.
 func (s setting) label(header section) error {
-	const old = "zstd\x009\x00"
+	const old = "zstd\x001\x00"
 	label := s.name + "\x00" + s.flags + "\x00"
 	nameOffset, values := header.find(compressorTag)
 	flagsOffset, _ := header.find(flagsTag)
@@ -134,32 +148,33 @@ func (s setting) label(header section) error {
 }
 
 // compressRPM recompresses the zstd payload. An RPM file is a lead, a signature, a header and the payload. The header
-// has the payload's digest, and the signature has the header's digest and the size of both.
+// has the payload's digest, and the signature has the header's digests, and the size and the digest of both.
 func (s setting) compressRPM(rpm []byte) ([]byte, error) {
-	digest := func(b []byte) []byte { return fmt.Appendf(nil, "%x", sha256.Sum256(b)) }
-	signature := firstSection(rpm[leadSize:])
-	start := leadSize + (len(signature)+7)/8*8
-	header := firstSection(rpm[start:])
-	old := rpm[start+len(header):]
-
-	inSignature, inHeader := bytes.Index(signature, digest(header)), bytes.Index(header, digest(old))
-	if inSignature < 0 || inHeader < 0 {
-		return nil, errors.New("no SHA-256 digests of the header and the payload")
-	}
-	if err := s.label(header); err != nil {
-		return nil, err
-	}
-	payload, err := filter("zstd -qd", old)
-	if err == nil {
-		payload, err = filter(s.command, payload)
-	}
+	start := leadSize + (len(firstSection(rpm[leadSize:]))+7)/8*8
+	end := start + len(firstSection(rpm[start:]))
+	payload, err := filter("zstd -qd", rpm[end:])
 	if err != nil {
 		return nil, err
 	}
-	copy(header[inHeader:], digest(payload))
-	copy(signature[inSignature:], digest(header))
-	if _, size := signature.find(sizeTag); size != nil {
-		binary.BigEndian.PutUint32(size, uint32(len(header)+len(payload)))
+	payload, err = filter(s.command, payload)
+	if err != nil {
+		return nil, err
 	}
-	return append(rpm[:start+len(header)], payload...), nil
+	rpm = append(rpm[:end], payload...)
+
+	header := firstSection(rpm[start:])
+	if err := s.label(header); err != nil {
+		return nil, err
+	}
+	if err := header.replace(payloadDigestTag, fmt.Appendf(nil, "%x", sha256.Sum256(payload))); err != nil {
+		return nil, err
+	}
+	signature := firstSection(rpm[leadSize:])
+	digestOfBoth := md5.Sum(rpm[start:])
+	return rpm, errors.Join(
+		signature.replace(sha1Tag, fmt.Appendf(nil, "%x", sha1.Sum(header))),
+		signature.replace(sha256Tag, fmt.Appendf(nil, "%x", sha256.Sum256(header))),
+		signature.replace(sizeTag, binary.BigEndian.AppendUint32(nil, uint32(len(rpm)-start))),
+		signature.replace(md5Tag, digestOfBoth[:]),
+	)
 }

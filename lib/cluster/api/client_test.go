@@ -108,8 +108,7 @@ func TestNotAManager(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), want) || !strings.HasPrefix(fault.HintOf(err), tt.hint) {
 			t.Errorf("%s: %v\nhint: %s\nwant %s", tt.name, err, fault.HintOf(err), want)
 		}
-		var r *cluster.Refusal
-		if errors.As(err, &r) {
+		if r, ok := errors.AsType[*cluster.Refusal](err); ok {
 			t.Errorf("%s: taken for a refusal by the manager: %v", tt.name, r)
 		}
 	}

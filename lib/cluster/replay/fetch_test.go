@@ -44,11 +44,11 @@ func connect(t *testing.T, j *journal, m *machine, r *reach) *connected {
 // parts returns the fetcher and the reporter of a replayer.
 func parts(r *replay.Replayer, m replay.ManagerClient, n replay.Contacts) (*replay.Fetcher, *replay.Reporter) {
 	return &replay.Fetcher{
-			Manager: m, Replayer: r, Contacts: n, Verify: checkSign, Instance: "i",
-			PollWait: func() time.Duration { return time.Minute }, Now: time.Now, Log: silent(),
-		}, &replay.Reporter{
-			Manager: m, Replayer: r, Instance: "i", Log: silent(),
-		}
+		Manager: m, Replayer: r, Contacts: n, Verify: checkSign, Instance: "i",
+		PollWait: func() time.Duration { return time.Minute }, Now: time.Now, Log: silent(),
+	}, &replay.Reporter{
+		Manager: m, Replayer: r, Instance: "i", Log: silent(),
+	}
 }
 
 func TestFetchAndReport(t *testing.T) {

@@ -48,9 +48,7 @@ func (s *realServer) retireCommands() string {
 func (s *realServer) reported() lb.Real {
 	name, proxy := strings.CutSuffix(s.name, proxyMark)
 	name, local := strings.CutSuffix(name, localMark)
-	if cut := strings.LastIndex(name, "_"); cut >= 0 {
-		name = name[:cut]
-	}
+	name, _, _ = strings.CutLast(name, "_")
 	real := lb.Real{Name: name, Local: local, Proxy: proxy}
 	if !s.maint {
 		real.Weight = s.weight

@@ -130,12 +130,11 @@ func refusedLogin(text, reply string) string {
 // addresses, and the whole value at its end.
 func loggedVerdict(text string) (verdict string, found bool) {
 	text, found = strings.CutPrefix(text, "milter-header-info: header "+verdictHeader+": ")
-	end := strings.LastIndex(text, ">: ")
-	if !found || end < 0 {
+	_, verdict, ends := strings.CutLast(text, ">: ")
+	if !found || !ends {
 		return "", false
 	}
 	beginning, _, _ := strings.Cut(text, " ")
-	verdict = text[end+len(">: "):]
 	return verdict, strings.HasPrefix(verdict, beginning)
 }
 

@@ -144,8 +144,7 @@ func (v *addVerb) parseLine(line string, members memberReader) ([]string, error)
 // its own becomes a usage error.
 func (line listLine) explain(err error) error {
 	code := fault.Usage
-	var withCode *fault.Error
-	if errors.As(err, &withCode) {
+	if _, ok := errors.AsType[*fault.Error](err); ok {
 		code = fault.CodeOf(err)
 	}
 	var shell *cli.ShellError

@@ -173,8 +173,7 @@ func (v *addVerb) requests(c *cli.Context) ([]plan.Request, error) {
 			request.Domain = words[0]
 			err = readWords(&request.Settings, words[1:])
 		}
-		var shell *cli.ShellError
-		if errors.As(err, &shell) {
+		if shell, ok := errors.AsType[*cli.ShellError](err); ok {
 			err = fault.Hint(fault.New(fault.Usage, "unexpected %s at column %d", shell.Token, shell.Column), "expected a line such as: example.org alias=www.example.org user=shop")
 		}
 		if err != nil {
