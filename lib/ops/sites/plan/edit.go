@@ -59,7 +59,7 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	if err := cmp.Or(p.setPHP(s, v.PHP), p.setQuota(s, v.Quota), s.SetDocroot(v.Docroot)); err != nil {
 		return err
 	}
-	if v.Proxy != "" {
+	if v.Proxy != "" || len(added) > 0 && verifiesProxyNames(s) {
 		if err := p.trustProxy(s); err != nil {
 			return err
 		}

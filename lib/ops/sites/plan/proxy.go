@@ -63,6 +63,11 @@ func (p *Plan) trustProxy(s *site.Site) error {
 	return nil
 }
 
+// verifiesProxyNames reports whether the certificate of a site's target has to cover each new name.
+func verifiesProxyNames(s *site.Site) bool {
+	return s.ProxiesToHTTPS() && s.ProxyTrust == site.ProxyTrust{Target: s.Proxy}
+}
+
 // followProxy updates the trust of a site whose target was set without the flag, as by an import or a file of accounts.
 // That must not fail for a target that is down, so such a target needs a certificate from an authority.
 func (p *Plan) followProxy(s *site.Site) error {

@@ -47,6 +47,11 @@ func (p *Plan) Rename(row *state.SiteRow, name string) error {
 	if err := cmp.Or(p.checkFree(&s, &row.Site, s.User), p.checkUnserved(added)); err != nil {
 		return err
 	}
+	if verifiesProxyNames(&s) {
+		if err := p.trustProxy(&s); err != nil {
+			return err
+		}
+	}
 	if err := p.renameCertificate(&s); err != nil {
 		return err
 	}
