@@ -35,6 +35,11 @@ type Change struct {
 	Restores bool                // the caller fills the new databases afterwards
 	Publish  bool                // the administrator intends it to serve what has been protected
 	Routine  bool                // nobody could decide about its effect, as with a renewal, so no answers are compared
+	Revokes  bool                // it only ends a login, so a changed template must neither hold it up nor be applied
+
+	// Predecessors are the deleted sites whose files new sites get, by the new domain. They are marked as suspended,
+	// since nothing serves them.
+	Predecessors map[string]*site.Spec
 
 	Content Content // of an imported account; nil for none
 
@@ -79,6 +84,9 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	}
 	for i := range ch.Specs {
 		local.Concerns(ctx, ch.Specs[i].Domain)
+	}
+	if ch.Revokes {
+		ch.keepVirtualHosts(before)
 	}
 	pages, err := e.watchAnswers(ctx, ch, before)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 )
 
@@ -51,7 +52,13 @@ func (ch *Change) edits(before map[string]*state.SiteRow) (list []answers.Edit) 
 func (e *Editor) checkSourceStaysPrivate(ch *Change, before map[string]*state.SiteRow) error {
 	var wrong fault.List
 	for _, edit := range ch.edits(before) {
-		if ch.Publish || !sitecheck.Publishes(e.Root, &edit.Before.Site, &edit.After.Site) {
+		if ch.Publish {
+			continue
+		}
+		if edit.Before.Suspended && !edit.After.Suspended {
+			wrong.Add(e.checkResumedSource(edit))
+		}
+		if !sitecheck.Publishes(e.Root, &edit.Before.Site, &edit.After.Site) {
 			continue
 		}
 		wrong.Add(fault.Hint(publishingError(&edit.Before.Site, &edit.After.Site),
@@ -60,6 +67,30 @@ func (e *Editor) checkSourceStaysPrivate(ch *Change, before map[string]*state.Si
 			edit.After.Domain, edit.Before.WebApplication().Name))
 	}
 	return wrong.Join()
+}
+
+// checkResumedSource fails if a site that is resumed would serve the files of the web application that it had last.
+func (e *Editor) checkResumedSource(edit answers.Edit) error {
+	last := answers.AsLastServed(e.Server, edit.Before)
+	if !sitecheck.Publishes(e.Root, &last.Site, &edit.After.Site) {
+		return nil
+	}
+	return fault.Hint(publishingError(&last.Site, &edit.After.Site),
+		"set the application first: iwx-site program set %[1]s %[2]s --web -- COMMAND\n"+
+			"to serve that directory anyway: iwx-site resume %[1]s --publish", edit.After.Domain, last.WebApplication().Name)
+}
+
+// InheritsSource reports whether a new site of a change would serve the files of a deleted site's web application.
+func (e *Editor) InheritsSource(ch *Change, domain string) bool {
+	former := ch.Predecessors[domain]
+	return former != nil && sitecheck.Publishes(e.Root, &answers.AsLastServed(e.Server, former).Site, &ch.Spec(domain).Site)
+}
+
+// keepVirtualHosts gives the existing sites of a change the virtual hosts that they have, whatever their templates say now.
+func (ch *Change) keepVirtualHosts(before map[string]*state.SiteRow) {
+	for _, edit := range ch.edits(before) {
+		edit.After.VHost = edit.Before.VHost
+	}
 }
 
 func publishingError(before, after *site.Site) error {
@@ -80,6 +111,9 @@ func (e *Editor) watchAnswers(ctx context.Context, ch *Change, before map[string
 	}
 	var imports []answers.Import
 	for i := range ch.Specs {
+		if former := ch.Predecessors[ch.Specs[i].Domain]; former != nil && !ch.Specs[i].Suspended {
+			edits = append(edits, answers.Edit{Before: former, After: &ch.Specs[i]})
+		}
 		if front := ch.Taken[ch.Specs[i].Domain].Front; front != nil {
 			imports = append(imports, answers.Import{Site: &ch.Specs[i], At: front.At, MayMove: front.MayMove})
 		}
@@ -116,6 +150,9 @@ func (e *Editor) sharedFiles(ctx context.Context, ch *Change, before map[string]
 				neighbours[after.UID] = append(neighbours[after.UID], neighbour{&row.Spec, answers.ServedDirectory(e.Root, &row.Site)})
 			}
 		}
+		isServed := slices.ContainsFunc(neighbours[after.UID], func(other neighbour) bool {
+			return other.dir != "" && other.spec.ServesFiles() && host.Within(dir, other.dir)
+		})
 		for _, other := range neighbours[after.UID] {
 			isRenamed := before[after.Domain] == nil && other.spec.CreatedAt.Equal(after.CreatedAt)
 			if other.spec.Domain == after.Domain || !answers.Overlap(dir, other.dir) || !isRenamed && !after.ServesFiles() {
@@ -126,7 +163,7 @@ func (e *Editor) sharedFiles(ctx context.Context, ch *Change, before map[string]
 					after.Domain, other.spec.WebApplication(), other.spec.Domain)
 				return nil, fault.Hint(err, "choose another document root; if visitors are meant to get them, repeat the command with --publish")
 			}
-			list = append(list, answers.Edit{Before: other.spec, After: after})
+			list = append(list, answers.Edit{Before: other.spec, After: after, IsServed: isServed})
 		}
 	}
 	return list, nil
@@ -150,6 +187,8 @@ func (e *Editor) rememberServed(ch *Change, before map[string]*state.SiteRow) {
 			spec.LastServed = nil
 		case row != nil && row.UID == spec.UID:
 			spec.RememberServed(answers.AsLastServed(e.Server, &row.Spec))
+		case ch.Predecessors[spec.Domain] != nil:
+			spec.RememberServed(answers.AsLastServed(e.Server, ch.Predecessors[spec.Domain]))
 		}
 	}
 }

@@ -156,21 +156,32 @@ func (c *Content) add(ctx context.Context, dir *os.File, relDir string, access [
 
 // FindSettings returns the texts of .htaccess and .user.ini in a document root, by relative path; see skim.
 func FindSettings(root string) (map[string]string, error) {
-	texts, _, err := Overview(root)
+	texts, _, err := overview(root, quickDirs)
 	return texts, err
 }
 
-// Overview is FindSettings, and also returns the relative paths of the regular files that it has come across.
+// The numbers of directories that skim visits.
+const (
+	quickDirs    = 200    // This takes milliseconds.
+	thoroughDirs = 20_000 // This covers an application with all its plugins.
+)
+
+// Overview is a thorough FindSettings, and also returns the relative paths of up to 200,000 regular files.
 func Overview(root string) (texts map[string]string, files []string, err error) {
+	return overview(root, thoroughDirs)
+}
+
+func overview(root string, mostDirs int) (texts map[string]string, files []string, err error) {
+	const mostFiles = 200_000
 	texts = map[string]string{}
-	err = skim(root, func(dir *os.File, relDir string, entries []fs.DirEntry) {
+	err = skim(root, mostDirs, func(dir *os.File, relDir string, entries []fs.DirEntry) {
 		for _, name := range SettingsFiles() {
 			if text := readSettings(dir, name); text != "" {
 				texts[path.Join(relDir, name)] = text
 			}
 		}
 		for _, e := range entries {
-			if e.Type().IsRegular() {
+			if e.Type().IsRegular() && len(files) < mostFiles {
 				files = append(files, path.Join(relDir, e.Name()))
 			}
 		}
@@ -180,7 +191,7 @@ func Overview(root string) (texts map[string]string, files []string, err error) 
 
 // FindSQLite returns the paths of an SQLite database in WAL mode below root, and of one in any mode, or ""; see skim.
 func FindSQLite(root string) (wal, found string) {
-	_ = skim(root, func(dir *os.File, relDir string, entries []fs.DirEntry) {
+	_ = skim(root, quickDirs, func(dir *os.File, relDir string, entries []fs.DirEntry) {
 		for _, e := range entries {
 			if ext := path.Ext(e.Name()); e.Type().IsRegular() && (ext == ".db" || strings.HasPrefix(ext, ".sqlite")) {
 				f, _ := openIn(dir, e.Name(), unix.O_RDONLY) // On an error, the header stays empty.
@@ -197,10 +208,9 @@ func FindSQLite(root string) (wal, found string) {
 	return wal, found
 }
 
-// skim visits at most 200 directories breadth first, with the first 1,000 names of each, so that it takes
-// milliseconds for any site.
-func skim(root string, visit func(dir *os.File, relDir string, entries []fs.DirEntry)) error {
-	const mostDirs, mostNames = 200, 1000
+// skim visits at most mostDirs directories breadth first, with the first 1,000 names of each.
+func skim(root string, mostDirs int, visit func(dir *os.File, relDir string, entries []fs.DirEntry)) error {
+	const mostNames = 1000
 	top, err := OpenContent(root)
 	if err != nil {
 		return err

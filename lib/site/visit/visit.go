@@ -34,6 +34,9 @@ type Visitor struct {
 	// Proxied says that the server is an application behind the web server. It gets plain HTTP, with the X-Forwarded
 	// headers that the web server would add.
 	Proxied bool
+
+	// Offloaded says that a CDN ends TLS for the site. An https URL is requested with plain HTTP and X-Forwarded-Proto.
+	Offloaded bool
 }
 
 // Answer is a response with at most the beginning of its body.
@@ -114,7 +117,7 @@ func (v *Visitor) request(ctx context.Context, address *url.URL, jar http.Cookie
 			get.AddCookie(cookie)
 		}
 	}
-	secure := address.Scheme == "https"
+	secure := address.Scheme == "https" && !v.Offloaded
 	transport := &http.Transport{
 		DialContext:            func(ctx context.Context, _, _ string) (net.Conn, error) { return v.Dial(ctx, secure) },
 		TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, // The caller has chosen the server, and sends it no secret.
@@ -148,6 +151,10 @@ func (v *Visitor) newRequest(ctx context.Context, address *url.URL) (*http.Reque
 		get.Header = v.Header.Clone()
 	}
 	get.Header.Set("Accept", "*/*")
+	if v.Offloaded && address.Scheme == "https" {
+		get.Header.Set("X-Forwarded-Proto", "https")
+		get.URL.Scheme = "http"
+	}
 	if v.Proxied {
 		get.Header.Set("X-Forwarded-For", "127.0.0.1")
 		get.Header.Set("X-Forwarded-Host", address.Host)

@@ -85,14 +85,20 @@ func (v *addVerb) Run(c *cli.Context) error {
 // be asked, it starts out suspended, so that the earlier customer's files are not published.
 func (v *addVerb) planSites(c *cli.Context, editor *sites.Editor, requests []plan.Request) (*sites.Change, error) {
 	ch, err := plan.NewSites(c, editor, requests)
-	if err != nil || v.Yes.Yes {
-		return ch, err
+	if err != nil {
+		return nil, err
 	}
 	var warnings []string
 	for i := range requests {
 		s := &requests[i].Site
+		if !v.Publish && editor.InheritsSource(ch, s.Domain) {
+			s.SetSuspended(true)
+			warnings = append(warnings, fmt.Sprintf("%s is suspended, because visitors could download the files of a deleted web "+
+				"application; set that again with iwx-site program set, and then run: iwx-site resume %[1]s", s.Domain))
+			continue
+		}
 		former := ch.Inherits[s.Domain]
-		if former == "" {
+		if former == "" || v.Yes.Yes {
 			continue
 		}
 		user, hasFiles := ch.Spec(s.Domain).User, !ch.NewHomes[s.Domain]
@@ -118,8 +124,11 @@ func (v *addVerb) planSites(c *cli.Context, editor *sites.Editor, requests []pla
 		return ch, nil
 	}
 	ch, err = plan.NewSites(c, editor, requests)
+	if err != nil {
+		return nil, err
+	}
 	ch.Warnings = append(ch.Warnings, warnings...)
-	return ch, err
+	return ch, nil
 }
 
 // existingRules returns a warning for each new site whose files existed before, if their .htaccess denies

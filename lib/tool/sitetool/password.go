@@ -33,7 +33,8 @@ func (v *passwordVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		done = "set the SFTP password of site"
 	}
-	err = cascade.Edit(c, server, v.Domain, done, v.Flags, func(_ *plan.Plan, s *site.Site) error {
+	err = cascade.Edit(c, server, v.Domain, done, v.Flags, func(p *plan.Plan, s *site.Site) error {
+		p.Change.Revokes = true
 		s.Password = hash
 		return nil
 	})

@@ -20,6 +20,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/site"
+	"iwx/lib/site/webconf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
@@ -39,7 +40,8 @@ type watched struct {
 	isNewName     bool       // before is another site
 	imported      *Import    // nil unless it replaces an existing virtual host
 	wasSuspended  bool
-	hasRules      bool // it seems to protect something
+	hasRules      bool                     // it seems to protect something
+	rules         map[ruleKey]webconf.Rule // of its files before they were replaced
 
 	targets     []*target // with the replies of the rehearsal; the front page comes first
 	unrehearsed error     // why those replies do not count
@@ -100,6 +102,7 @@ func (w *Watch) watchFiles(ctx context.Context, stored *site.Spec) *watched {
 	s := &watched{before: AsLastServed(w.server, stored), domain: stored.Domain, wasSuspended: stored.Suspended}
 	s.obstacle = whyNotAsked(&stored.Site)
 	s.setTargets(ctx, w.server, &s.before.Site)
+	s.rules, _ = contentOf(w.server.Root, &s.before.Site)
 	w.sites = append(w.sites, s)
 	return s
 }
@@ -206,6 +209,9 @@ func (s *watched) liveTargets() (live []*target) {
 	}
 	for i, t := range s.targets {
 		reachesProgram := t.was.program != "" || t.is.program != ""
+		if t.mustNotRun {
+			continue
+		}
 		if rehearsed && i > 0 && (!reachesProgram || t.name != "" || t.speculative && t.kind != valuableFile) {
 			continue
 		}
@@ -261,9 +267,11 @@ func (w *Watch) findAfter(ctx context.Context, s *watched) bool {
 		return false
 	}
 	s.setAfter(w.server, stored)
-	s.targets = append(s.targets, newVariables(w.server.Root, &s.before.Site, &s.after.Site)...)
-	if s.unrehearsed != nil {
-		s.live = append(s.live, newVariables(w.server.Root, &s.before.Site, &s.after.Site)...)
+	for _, t := range slices.Concat(newVariables(w.server.Root, &s.before.Site, &s.after.Site), s.arrivals(w.server.Root)) {
+		s.targets = append(s.targets, t)
+		if s.unrehearsed != nil {
+			s.live = append(s.live, new(*t))
+		}
 	}
 	return true
 }

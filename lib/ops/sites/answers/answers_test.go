@@ -1,6 +1,7 @@
 package answers
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -41,7 +42,11 @@ func TestTargets(t *testing.T) {
 		"downloads/a.png": "x", "downloads/b.gif": "x", "downloads/c.zip": "x",
 		"jobs/.htaccess": "Deny from all\n", "jobs/send.php": "x", "jobs/.secret": "x",
 	})
-	got := pathsOf(findTargets(t.Context(), "", s, s, templateRules{}))
+	all := &watched{targets: findTargets(t.Context(), "", s, s, templateRules{}), unrehearsed: errors.ErrUnsupported}
+	if got := pathsOf(all.targets); !slices.Contains(got, "/jobs/send.php") {
+		t.Errorf("a rehearsal gets %q", got)
+	}
+	got := pathsOf(all.liveTargets())
 	want := []string{"/", "/jobs/", "/login.php", "/downloads/c.zip", // The job is never run.
 		"/.htaccess", "/jobs/.htaccess", "/jobs/.secret", "/index.php"}
 	if !slices.Equal(got, want) {
@@ -56,7 +61,8 @@ func TestTargetsOfRewriteRules(t *testing.T) {
 			"RewriteCond %{REMOTE_ADDR} !=192.0.2.1\nRewriteRule ^cron\\.php - [F]\n",
 		"index.php": "x", "wp-login.php": "x", "cron.php": "x", "a.pdf": "x", "b.png": "x", "c.svg": "x", "private/offer.svg": "x",
 	})
-	got := pathsOf(findTargets(t.Context(), "", s, s, templateRules{}))
+	all := &watched{targets: findTargets(t.Context(), "", s, s, templateRules{}), unrehearsed: errors.ErrUnsupported}
+	got := pathsOf(all.liveTargets())
 	if !slices.Contains(got, "/private/offer.svg") || !slices.Contains(got, "/wp-login.php") || slices.Contains(got, "/cron.php") {
 		t.Errorf("got %q", got)
 	}

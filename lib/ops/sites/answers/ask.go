@@ -47,6 +47,7 @@ type inquiry struct {
 	spec      *site.Spec
 	names     []string   // within which redirects are followed
 	at        netip.Addr // where the running web server is asked; if it is not valid, at any of its addresses
+	offloaded bool       // HTTPS is requested as a CDN would; see visit.Visitor
 	questions []question
 	failure   string // why the site's web application has not passed its trial
 }
@@ -69,6 +70,7 @@ type reply struct {
 	// These are only set in a rehearsal.
 	program    string // the script or the application that would have answered
 	isFallback bool   // that is not what the URL names, and may answer any URL
+	offloaded  bool   // as in the inquiry
 }
 
 func (r reply) works() bool { return r.status != 0 && r.status < http.StatusBadRequest }
@@ -223,7 +225,7 @@ func (in *inquiry) send(ctx context.Context, root string, dial vhost.Dial) {
 func (in *inquiry) request(round context.Context, root string, q question, dial vhost.Dial) reply {
 	ctx, cancel := context.WithTimeout(round, requestLimit)
 	defer cancel()
-	visitor := visit.Visitor{Names: in.names, Header: http.Header{}, Dial: dial}
+	visitor := visit.Visitor{Names: in.names, Header: http.Header{}, Dial: dial, Offloaded: in.offloaded}
 	visitor.Header.Set("User-Agent", weblog.ComparisonAgent)
 	visitor.Header.Set("X-Comparison-Key", "none") // The page cache and the shield pass on whatever looks like a credential.
 	file := fileAt(root, &in.spec.Site, q.path)
@@ -235,7 +237,7 @@ func (in *inquiry) request(round context.Context, root string, q question, dial 
 
 	address := urlOf(&in.spec.Site, q.name, q.path)
 	answer, err := visitor.Follow(ctx, address)
-	r := reply{asked: address.String(), last: answer.URL.String()}
+	r := reply{asked: address.String(), last: answer.URL.String(), offloaded: in.offloaded}
 	switch {
 	case err == nil:
 		r.status = answer.Status

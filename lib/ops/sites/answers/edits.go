@@ -12,11 +12,15 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // Edit is a site before and after a change that leaves its files alone. Before is another site if After begins to serve
 // files of that one.
-type Edit struct{ Before, After *site.Spec }
+type Edit struct {
+	Before, After *site.Spec
+	IsServed      bool // a third site already serves the whole document root of After
+}
 
 // WatchEdits rehearses a change of settings; see Foreseen. It makes no request for an edit that alters no configuration.
 // Of the imports, which have had a rehearsal of their own, it only watches the front pages.
@@ -59,6 +63,9 @@ func (w *Watch) watchEdit(ctx context.Context, edit Edit) {
 	s.obstacle = cmp.Or(whyNotAsked(&edit.Before.Site), whyNotAsked(&edit.After.Site))
 	if !isSameSite || s.changesConfiguration(server.Root) {
 		s.setTargets(ctx, server, &s.after.Site)
+	}
+	if edit.IsServed {
+		s.targets = lists.Filter(s.targets, func(t *target) bool { return !t.wasAbove })
 	}
 	if isSameSite {
 		certain := slices.Concat(recordedTargets(server.Root, &edit.Before.Site, &s.after.Site),

@@ -8,8 +8,6 @@ import (
 
 	"iwx/lib/local"
 	"iwx/lib/site"
-	"iwx/lib/site/account"
-	"iwx/lib/site/webconf"
 	"iwx/lib/sys/lists"
 )
 
@@ -51,31 +49,7 @@ func IsPredictable(root string, s, source *site.Site) bool {
 			return false
 		}
 	}
-	kept := rulesOf(root, source)
-	for rule := range rulesOf(root, s) {
-		if !kept[rule] {
-			return true
-		}
-	}
-	return false
-}
-
-// ruleKey identifies a rule, wherever it stands in its file.
-type ruleKey struct{ file, text, scope string }
-
-// rulesOf returns the rules in a site's document root, or none if that cannot be read.
-func rulesOf(root string, s *site.Site) map[ruleKey]bool {
-	docroot := realPath(root, s, s.RelativeRoot())
-	if docroot == "" {
-		return nil
-	}
-	settings, _, err := account.Overview(docroot)
-	if err != nil {
-		return nil
-	}
-	rules := map[ruleKey]bool{}
-	for _, rule := range webconf.Rules(settings) {
-		rules[ruleKey{rule.File, rule.Text, rule.Scope}] = true
-	}
-	return rules
+	rules, _ := contentOf(root, s)
+	kept, _ := contentOf(root, source)
+	return len(lostRules(rules, kept)) > 0
 }

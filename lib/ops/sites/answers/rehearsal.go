@@ -176,8 +176,17 @@ func (s *stage) virtualHost(spec *site.Spec, ownDir string) string {
 		replace(`<Proxy "`+fields.Proxy, `<Proxy "http://iwx-site`)
 		replace(fields.Proxy, "unix:"+s.path("app")+"|http://iwx-site")
 	}
+	if s.web.Syntax != "nginx" {
+		text = trustScheme + text
+	}
 	return text
 }
+
+// trustScheme has Apache believe a request that says it came by HTTPS, as it does with those of the CDN.
+const trustScheme = `<IfModule setenvif_module>
+	SetEnvIf X-Forwarded-Proto ^https$ IWX_SECURE
+</IfModule>
+`
 
 // visit sends the requests for one site, and fails if the answers are those of a stage that does not work.
 func (s *stage) visit(ctx context.Context, in *inquiry, ownDir string, dial vhost.Dial) error {
@@ -191,6 +200,7 @@ func (s *stage) visit(ctx context.Context, in *inquiry, ownDir string, dial vhos
 		}
 		defer stop()
 	}
+	in.offloaded = in.spec.Certificate == ""
 	in.send(ctx, s.server.Root, dial)
 	unreachable := []int{http.StatusMisdirectedRequest, http.StatusBadGateway, http.StatusServiceUnavailable}
 	for i, q := range in.questions {

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/weblog"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Finding is a sentence about a site, which names a URL.
@@ -137,7 +138,9 @@ func (s *watched) unchecked() string {
 	if errors.As(s.obstacle, new(notAsked)) {
 		return describe(example, s.obstacle)
 	}
-	failedLate := !s.isEdit && len(s.live) < len(s.targets) // The running web server has only had the questions for programs.
+	// If the rehearsal has failed late, the running web server has only had the questions for programs.
+	harmless := lists.Filter(s.targets, func(t *target) bool { return !t.mustNotRun })
+	failedLate := !s.isEdit && len(s.live) < len(harmless)
 	if s.obstacle != nil || failedLate {
 		return describe(example, s.unrehearsed)
 	}
@@ -211,7 +214,11 @@ func (s *watched) hasMoved(was, is reply) bool {
 	}
 	old, oldErr := url.Parse(was.last)
 	now, nowErr := url.Parse(is.last)
-	return oldErr != nil || nowErr != nil || old.Path != now.Path || was.status/100 != is.status/100
+	if oldErr != nil || nowErr != nil {
+		return true
+	}
+	getsQuery := old.RawQuery == "" && now.RawQuery != ""
+	return old.Path != now.Path || getsQuery || was.status/100 != is.status/100
 }
 
 // lastError describes the last error that a site has logged on this server since a time.

@@ -13,10 +13,8 @@ import (
 	"time"
 
 	"iwx/lib/site"
-	"iwx/lib/site/account"
 	"iwx/lib/site/webconf"
 	"iwx/lib/sys/host"
-	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 )
 
@@ -25,10 +23,11 @@ const (
 	maxDirectories = 200
 	maxFiles       = 200
 	filesPerRule   = 2               // besides the valuable ones
+	scriptsPerRule = 5               // which only a rehearsal gets
 	maxValuable    = 50              // files that no known rule denies
 	maxInternal    = 5               // hidden files, and scripts whose source is requested
 	maxRules       = 200             // that are matched against files
-	maxCandidates  = 5000            // files that they are matched against
+	maxCandidates  = 5000            // files that each of them is matched against
 	maxPattern     = 2000            // bytes of a rule's regular expression
 	matchLimit     = 2 * time.Second // for matching all rules
 )
@@ -58,6 +57,8 @@ type target struct {
 	recorded    bool // it was protected by files that are gone, so only its status is known of the time before
 	closed      bool // the rule of this directory denies it to everybody
 	admitsLocal bool // it lets in requests from the server itself, such as those of the comparison
+	mustNotRun  bool // it is a script that could have any effect, so only a rehearsal requests it
+	wasAbove    bool // it was above the document root, which has moved up
 }
 
 func (t *target) isFile() bool { return t.kind >= guardedFile }
@@ -80,7 +81,7 @@ func (t *target) wasProtected() bool {
 			return true
 		}
 		// A site without a certificate may redirect to HTTPS, where another host answers.
-		isOwnAnswer := strings.HasPrefix(t.was.last, "https:") == strings.HasPrefix(t.was.asked, "https:")
+		isOwnAnswer := t.was.offloaded || strings.HasPrefix(t.was.last, "https:") == strings.HasPrefix(t.was.asked, "https:")
 		return isOwnAnswer && slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound}, t.was.status)
 	case deniedFile:
 		return t.was.status != 0 && t.was.status < http.StatusInternalServerError && !t.was.served
@@ -193,11 +194,13 @@ type search struct {
 	old, new layout
 	newRoot  string           // the real path of the document root after the change; "" if it is not served
 	served   bool             // visitors got the files of the document root before the change
+	movesUp  bool             // the new document root contains the old one
 	template templateRules    // of the virtual host before the change
 	reopened []*regexp.Regexp // the patterns that the administrator has stopped closing
 	seen     map[string]bool  // by URL path
 	pages    []*target
 	files    []*target
+	scripts  []*target
 	guesses  []*target // the speculative ones
 }
 
@@ -209,6 +212,8 @@ func findTargets(ctx context.Context, root string, before, after *site.Site, tem
 	if after.ServesFiles() {
 		s.newRoot = realPath(root, after, after.RelativeRoot())
 	}
+	oldRoot := realPath(root, before, before.RelativeRoot())
+	s.movesUp = s.served && oldRoot != "" && s.newRoot != "" && oldRoot != s.newRoot && host.Within(oldRoot, s.newRoot)
 	isSameSite := before.Domain == after.Domain
 	var closed []*regexp.Regexp
 	for _, pattern := range before.Closed {
@@ -235,7 +240,8 @@ func findTargets(ctx context.Context, root string, before, after *site.Site, tem
 	}
 	slices.SortStableFunc(s.pages, func(a, b *target) int { return cmp.Compare(len(a.newPath), len(b.newPath)) })
 	return slices.Concat(s.frontPages(isSameSite), s.pages[:min(len(s.pages), maxDirectories)],
-		s.files[:min(len(s.files), maxFiles)], s.guesses[:min(len(s.guesses), maxDirectories)])
+		s.files[:min(len(s.files), maxFiles)], s.scripts[:min(len(s.scripts), maxFiles)],
+		s.guesses[:min(len(s.guesses), maxDirectories)])
 }
 
 // frontPages returns the front page, and its former URL if the new document root was a subdirectory.
@@ -313,162 +319,4 @@ func (t *target) isStandIn(root string, after *site.Site) bool {
 		return fileAt(root, after, t.newPath) == ""
 	}
 	return t.closed
-}
-
-var (
-	// valuable matches the files that are requested first.
-	valuable = input.Pattern(`(?i)\.(sql|dump|zip|t?gz|tar|xz|bz2|zst|7z|rar|sqlite\d?|db|env|log|ini|conf|cfg|ya?ml|pem|key|csv)$`)
-
-	// script matches the files that a request might run, which could have any effect.
-	script = input.Pattern(`(?i)\.(ph(p\d*|tml|ar|t)|inc|f?cgi|p[lmy]|rb|sh|lua|shtml)(\.|$)`)
-
-	// entrance matches the scripts that only show a form, such as wp-login.php and adminer.php.
-	entrance = input.Pattern(`(?i)(login|adminer)[^/]*$`)
-
-	// harmless matches the scripts that can be requested to see whether their source is sent.
-	harmless = input.Pattern(`^/(index|(wp-)?config)\.php$`)
-)
-
-// scan adds what the rules in a document root apply to. closed has the patterns of site.Settings.Closed.
-func (s *search) scan(ctx context.Context, docroot string, closed []*regexp.Regexp) {
-	settings, names, err := account.Overview(docroot)
-	if err != nil {
-		return // The front page shows that.
-	}
-	var candidates, scripts, hidden []string
-	for _, name := range names {
-		switch {
-		case s.new.pathOf(path.Join(docroot, name)) == "":
-		case strings.Contains("/"+name, "/."):
-			hidden = append(hidden, "/"+name)
-		case script().MatchString(name):
-			scripts = append(scripts, "/"+name)
-		default:
-			candidates = append(candidates, "/"+name)
-		}
-	}
-	candidates = valuableFirst(candidates, func(name string) string { return name })
-	candidates = candidates[:min(len(candidates), maxCandidates)]
-	scripts = scripts[:min(len(scripts), maxCandidates)]
-
-	known := len(s.files)
-	for _, re := range closed {
-		s.addSamples(deniedFile, docroot, candidates, re)
-	}
-	rules := lists.Filter(webconf.Rules(settings), func(r webconf.Rule) bool { return !strings.HasPrefix(r.Name, "php_") })
-	slices.SortStableFunc(rules, func(a, b webconf.Rule) int { return strings.Count(a.File, "/") - strings.Count(b.File, "/") })
-	local := map[string]bool{} // by file
-	for _, rule := range rules {
-		local[rule.File] = local[rule.File] || rule.CoversDirectory() && rule.AdmitsLocal()
-	}
-	ctx, cancel := context.WithTimeout(ctx, matchLimit)
-	defer cancel()
-	for i, rule := range rules {
-		if rule.CoversDirectory() {
-			page := target{kind: guardedPage, closed: rule.Pattern != "", admitsLocal: local[rule.File]}
-			dir := path.Join(docroot, path.Dir(rule.File))
-			if s.newRoot != "" && host.Within(s.newRoot, dir) { // The rule stays behind above the new document root.
-				dir = s.newRoot
-			}
-			s.add(&s.pages, page, dir, "/")
-		}
-		if i >= maxRules || len(rule.Scope)+len(rule.Hint) > maxPattern || ctx.Err() != nil {
-			continue
-		}
-		scope := webconf.Compile(rule.Scope)
-		if scope == nil {
-			continue
-		}
-		if rule.Pattern != "" {
-			s.addSamples(deniedFile, docroot, candidates, scope)
-			continue
-		}
-		s.addSamples(guardedFile, docroot, narrow(candidates, rule.Hint), scope)
-		if !rule.CoversDirectory() {
-			s.addScript(docroot, lists.Filter(narrow(scripts, rule.Hint), scope.MatchString), rule)
-		}
-	}
-	s.addMatched(docroot, candidates, scripts)
-	s.addValuable(docroot, candidates)
-	copy(s.files[known:], valuableFirst(s.files[known:], func(t *target) string { return t.newPath }))
-	s.addInternal(docroot, hidden, scripts)
-}
-
-// addInternal adds a few of the files that every virtual host is expected to keep to itself.
-func (s *search) addInternal(docroot string, hidden, scripts []string) {
-	hidden = lists.Filter(hidden, func(name string) bool {
-		return !strings.HasPrefix(name, "/.well-known/") && !script().MatchString(name)
-	})
-	for _, names := range [][]string{hidden, lists.Filter(scripts, harmless().MatchString)} {
-		for _, name := range names[:min(len(names), maxInternal)] {
-			if file := path.Join(docroot, name); s.wasInReach(file) {
-				s.add(&s.guesses, target{kind: deniedFile, speculative: true}, file, "")
-			}
-		}
-	}
-}
-
-// narrow returns the names that match a pattern, or all if none does.
-func narrow(names []string, pattern string) []string {
-	re := webconf.Compile(pattern)
-	if pattern == "" || re == nil {
-		return names
-	}
-	matching := lists.Filter(names, re.MatchString)
-	if len(matching) == 0 {
-		return names
-	}
-	return matching
-}
-
-// addSamples adds the valuable files that match, and the first few others, each with another extension.
-func (s *search) addSamples(k kind, docroot string, candidates []string, scope *regexp.Regexp) {
-	samples := map[string]string{}
-	var names []string
-	for _, name := range candidates { // The valuable ones come first.
-		isValuable := valuable().MatchString(path.Ext(name))
-		if len(samples) >= filesPerRule && !isValuable || len(names) == maxFiles {
-			break
-		}
-		if (isValuable || samples[path.Ext(name)] == "") && scope.MatchString(name) {
-			samples[path.Ext(name)] = name
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	for _, name := range names {
-		file := path.Join(docroot, name)
-		sample := target{kind: k}
-		if !s.wasInReach(file) && !valuable().MatchString(name) {
-			sample.kind = guardedFile // Its absence was no protection, and the rule may have exceptions.
-		}
-		s.add(&s.files, sample, file, "")
-	}
-}
-
-// addValuable adds the first valuable files that are not listed yet.
-func (s *search) addValuable(docroot string, candidates []string) {
-	added := 0
-	for _, name := range candidates {
-		if added == maxValuable || !valuable().MatchString(name) {
-			return
-		}
-		file := path.Join(docroot, name)
-		if s.wasInReach(file) && !s.seen[s.new.pathOf(file)] {
-			added++
-			s.add(&s.files, target{kind: valuableFile, speculative: true}, file, "")
-		}
-	}
-}
-
-// addScript adds the script that a rule is about, if there is only one and it is meant for people.
-func (s *search) addScript(docroot string, matching []string, rule webconf.Rule) {
-	if len(matching) == 1 && (rule.AsksForPassword() || entrance().MatchString(matching[0])) {
-		s.add(&s.pages, target{kind: guardedPage}, path.Join(docroot, matching[0]), "")
-	}
-}
-
-func valuableFirst[T any](list []T, nameOf func(T) string) []T {
-	groups := lists.Group(list, func(item T) bool { return valuable().MatchString(path.Ext(nameOf(item))) })
-	return slices.Concat(groups[true], groups[false])
 }

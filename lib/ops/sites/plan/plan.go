@@ -76,6 +76,7 @@ func New(ctx context.Context, editor *sites.Editor) *Plan {
 	first, last := editor.Config.Site.UIDs()
 	p := &Plan{editor: editor, ctx: ctx, uids: site.UIDs{First: first, Last: last}, names: map[string]string{}, added: map[string]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
 	p.Change.Inherits = map[string]string{}
+	p.Change.Predecessors = map[string]*site.Spec{}
 	p.Change.Certificates, p.Change.Assigned = map[string][]byte{}, map[string]string{}
 	return p
 }
@@ -211,6 +212,9 @@ func (p *Plan) Add(r *Request) error {
 	}
 	if err == nil {
 		err = cmp.Or(p.setQuota(&s, r.Quota), s.SetDocroot(r.Docroot))
+	}
+	if err == nil && !r.Replace && r.CopyOf == "" {
+		err = p.findPredecessor(&s)
 	}
 	if err == nil && r.Proxy != "" {
 		err = p.trustProxy(&s)

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -100,6 +101,24 @@ func (p *Plan) newUser(s *site.Site, name string) (err error) {
 	p.Change.NewHomes[s.Domain] = true
 	s.UID, err = p.newID()
 	return err
+}
+
+// findPredecessor records the deleted site whose files a new site gets, if there is one. The paths that it has closed stay
+// closed.
+func (p *Plan) findPredecessor(s *site.Site) error {
+	if p.Change.NewHomes[s.Domain] {
+		return nil
+	}
+	former, err := p.editor.Store.FormerSiteAt(p.ctx, cmp.Or(p.Change.Inherits[s.Domain], s.Domain), s.User)
+	if err != nil || former == nil || former.UID != s.UID || former.Purged {
+		return err
+	}
+	former.Suspended = true
+	p.Change.Predecessors[s.Domain] = &site.Spec{Site: former.Site}
+	if s.ServesFiles() && s.RelativeRoot() == former.RelativeRoot() {
+		s.Closed = lists.Unique(slices.Concat(former.Closed, s.Closed))
+	}
+	return nil
 }
 
 // newID returns an id that no site has had. If there is none left, it first frees those of deleted sites that no file on the
