@@ -74,6 +74,18 @@ func HoldQueued(ctx context.Context, server *local.Server, senders Senders) {
 	}
 }
 
+// HoldEarly precedes the deletion of the senders' domains, and holds their queued mail if those are the last ones. Without
+// a domain, the daemon hands the queue back to Postfix, which would send the mail before HoldQueued finds it.
+func HoldEarly(ctx context.Context, server *local.Server, senders Senders) {
+	// HoldQueued tries again, and reports any failure.
+	directory, err := server.Store.MailAsEntered(ctx)
+	if err != nil || len(senders.Domains) == 0 || len(directory.Domains) > len(senders.Domains) {
+		return
+	}
+	found, _, _ := findQueued(ctx, server, senders)
+	_ = holdOwners(ctx, server, found)
+}
+
 // NoteHeld follows a resumption. It has the manager's filter apply that, and names the mail that stays on hold.
 func NoteHeld(ctx context.Context, server *local.Server, senders Senders) {
 	if err := reviewQueues(ctx, server, senders, false); err != nil {

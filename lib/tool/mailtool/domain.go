@@ -188,13 +188,15 @@ func (v *domainDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
+	senders := mailops.Senders{Domains: []string{domain}}
+	mailops.HoldEarly(c, m.Server, senders)
 	if err := m.Store.DeleteMailDomain(c, domain); err != nil {
 		return err
 	}
 	if err := m.serve(c); err != nil {
 		return err
 	}
-	mailops.HoldQueued(c, m.Server, mailops.Senders{Domains: []string{domain}})
+	mailops.HoldQueued(c, m.Server, senders)
 	if err := mailserver.Kick(c, m.Root, "*@"+domain); err != nil {
 		return err
 	}

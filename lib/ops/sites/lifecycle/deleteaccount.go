@@ -203,11 +203,13 @@ func (d *AccountDeletion) deleteAccount(ctx context.Context) error {
 	if err := server.Confirm(d.options.Yes, "delete account %s with %s (%s)?", user, strings.Join(all, ", "), question); err != nil {
 		return err
 	}
+	senders := mailSenders(a.Rows, a.Holdings)
+	mailops.HoldEarly(ctx, server, senders)
 	seq, err := editor.Delete(ctx, a.Rows, d.change)
 	if err != nil {
 		return err
 	}
-	mailops.HoldQueued(ctx, server, mailSenders(a.Rows, a.Holdings))
+	mailops.HoldQueued(ctx, server, senders)
 	err = errors.Join(
 		a.closeMail(ctx, server, d.options.Purge),
 		finishDeletion(ctx, editor, a.Rows, seq, "account "+user, d.options.Timeout),
