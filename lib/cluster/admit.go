@@ -47,7 +47,8 @@ func (m *Manager) MayJoin(ctx context.Context, remote netip.Addr, tokenID string
 		if err != nil {
 			return false, err
 		}
-		if invited = token.hasSigned(signature, aboutInvitation); invited {
+		invited = token.hasSigned(signature, aboutInvitation)
+		if invited {
 			key = "token " + tokenID
 		}
 	}
