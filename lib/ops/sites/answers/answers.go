@@ -58,6 +58,9 @@ func (s *watched) setTargets(ctx context.Context, server *local.Server, after *s
 	s.hasRules = template.restricts || slices.ContainsFunc(s.targets[1:], func(t *target) bool { return !t.speculative })
 }
 
+// mustLookSame reports whether another front page would mean that the site is broken, even if that page works.
+func (s *watched) mustLookSame() bool { return s.imported != nil && !s.imported.MayMove }
+
 // setAfter sets the version of a site after its files have been replaced.
 func (s *watched) setAfter(server *local.Server, stored *site.Spec) {
 	s.after = asResumed(server, stored)
@@ -145,7 +148,8 @@ func (s *watched) inquiry(version side, targets []*target) *inquiry {
 		in := &inquiry{spec: s.before, names: s.before.Names()}
 		for _, t := range targets {
 			if t.oldPath != "" {
-				in.questions = append(in.questions, question{path: t.oldPath, file: t.isFile(), reply: &t.was})
+				q := question{path: t.oldPath, file: t.isFile(), title: s.mustLookSame(), reply: &t.was}
+				in.questions = append(in.questions, q)
 			}
 		}
 		return in
@@ -157,7 +161,8 @@ func (s *watched) inquiry(version side, targets []*target) *inquiry {
 	}
 	for i, t := range targets {
 		if i == 0 || t.wasProtected() {
-			in.questions = append(in.questions, question{name: t.name, path: t.newPath, file: t.isFile(), reply: &t.is})
+			q := question{name: t.name, path: t.newPath, file: t.isFile(), title: s.mustLookSame(), reply: &t.is}
+			in.questions = append(in.questions, q)
 		}
 	}
 	return in

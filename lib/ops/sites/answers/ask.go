@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"net/url"
 	"os"
+	"strings"
 	"syscall"
 	"time"
 
@@ -27,6 +28,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/input"
 	"iwx/lib/sys/panics"
 )
 
@@ -41,6 +43,9 @@ const (
 
 // comparedBytes is how much of a response has to equal a file. Many applications answer any URL with status 200.
 const comparedBytes = 512
+
+// titleBytes is how much of a page is searched for its title.
+const titleBytes = 64 << 10
 
 // inquiry has the questions for one version of a site.
 type inquiry struct {
@@ -57,6 +62,7 @@ type question struct {
 	name  string // "" for the site's domain
 	path  string
 	file  bool // the path names a file, whose content is the sign that it is served
+	title bool // the reply needs the title of the page
 	reply *reply
 }
 
@@ -65,6 +71,7 @@ type reply struct {
 	asked, last string // URLs
 	status      int    // 0 with an error, and before the request
 	served      bool
+	title       string // "" unless the question asks for it, and the page has one
 	err         error
 
 	// These are only set in a rehearsal.
@@ -234,6 +241,9 @@ func (in *inquiry) request(round context.Context, root string, q question, dial 
 		content = startOfFile(file)
 		visitor.Keep = len(content)
 	}
+	if q.title {
+		visitor.Keep = titleBytes
+	}
 
 	address := urlOf(&in.spec.Site, q.name, q.path)
 	answer, err := visitor.Follow(ctx, address)
@@ -242,6 +252,9 @@ func (in *inquiry) request(round context.Context, root string, q question, dial 
 	case err == nil:
 		r.status = answer.Status
 		r.served = answer.Status/100 == 2 && (!q.file || len(content) > 0 && bytes.Equal(answer.Start, content))
+		if q.title {
+			r.title = titleOf(answer.Start)
+		}
 		r.program, _ = url.PathUnescape(answer.Header.Get(programHeader))
 		r.isFallback = r.program != "" && (file == "" || !host.Within(r.program, file))
 	case round.Err() != nil:
@@ -252,6 +265,17 @@ func (in *inquiry) request(round context.Context, root string, q question, dial 
 		r.err = err
 	}
 	return r
+}
+
+var titleElement = input.Pattern(`(?is)<title[^>]*>([^<]*)<`)
+
+// titleOf returns the title of an HTML page, or "".
+func titleOf(page []byte) string {
+	match := titleElement().FindSubmatch(page)
+	if match == nil {
+		return ""
+	}
+	return strings.Join(strings.Fields(string(match[1])), " ")
 }
 
 // urlOf returns the URL of a path at one of a site's names, or with "" at its domain.

@@ -8,7 +8,9 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
+	"unicode"
 
 	"iwx/lib/local"
 	"iwx/lib/queue"
@@ -193,8 +195,11 @@ func (s *watched) broken() string {
 		return ""
 	}
 	was, is := s.live[0].was, s.live[0].is
-	if is.works() && !s.hasMoved(was, is) || errors.As(is.err, new(notAsked)) {
+	if errors.As(is.err, new(notAsked)) {
 		return ""
+	}
+	if is.works() && !s.hasMoved(was, is) {
+		return changedTitle(was, is)
 	}
 	now := fmt.Sprintf("answers with %d", is.status)
 	if is.err != nil {
@@ -206,10 +211,20 @@ func (s *watched) broken() string {
 	return fmt.Sprintf("%s answered with status %d, and now %s", is.asked, was.status, now)
 }
 
+// changedTitle describes a page that has another title than before, or returns "". An installer or an error message often
+// takes the place of the front page, with status 200. Numbers do not count, since they may be a date or a counter.
+func changedTitle(was, is reply) string {
+	words := func(title string) []string { return strings.FieldsFunc(title, unicode.IsDigit) }
+	if slices.Equal(words(was.title), words(is.title)) {
+		return ""
+	}
+	return fmt.Sprintf("%s had the title %.100q, and now has %.100q", is.asked, was.title, is.title)
+}
+
 // hasMoved reports whether the front page of an imported site ends at another path than before. An application that has
 // lost its settings does that: it leads to its installer.
 func (s *watched) hasMoved(was, is reply) bool {
-	if s.imported == nil || s.imported.MayMove {
+	if !s.mustLookSame() {
 		return false
 	}
 	old, oldErr := url.Parse(was.last)
