@@ -1,6 +1,9 @@
 package site
 
-// LastServed is how a suspended site was served until its suspension. Resuming the site compares its answers with that.
+// IsParked reports whether the site keeps its content from all visitors, because it is suspended or redirects them.
+func (s *Site) IsParked() bool { return s.Suspended || s.Redirect != "" }
+
+// LastServed is how a site was served until it was parked. When it comes back online, its answers are compared with that.
 // Only the manager uses it.
 type LastServed struct {
 	Domain      string   `json:"domain,omitempty"`
@@ -19,7 +22,7 @@ type ProtectedPath struct {
 	IsFile bool   `json:"is_file,omitempty"`
 }
 
-// RememberServed records the version of a suspended site that visitors got last, unless there is such a record.
+// RememberServed records the version of a parked site that visitors got last, unless there is such a record.
 func (s *Site) RememberServed(served *Spec) {
 	last := LastServed{}
 	if s.LastServed != nil {

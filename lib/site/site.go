@@ -50,7 +50,7 @@ type Site struct {
 	SuspendedWithAccount bool `json:"suspended_with_account,omitempty"` // it is Suspended for no other reason
 	SuspendedForSplit    bool `json:"suspended_for_split,omitempty"`    // its own suspension ends when it has moved to a new account
 
-	LastServed *LastServed `json:"last_served,omitempty"` // nil unless it is Suspended
+	LastServed *LastServed `json:"last_served,omitempty"` // nil unless it IsParked
 
 	OwnCrontabHeld bool     `json:"own_crontab_held,omitempty"` // see HoldJobs
 	HeldWorkers    []string `json:"held_workers,omitempty"`     // the programs that HoldJobs has stopped

@@ -195,6 +195,7 @@ func (m *Split) replaceWithClone(domain, provisional string, w await.Flags) erro
 	p := plan.New(m.ctx, editor)
 	clone.Deleted, clone.Database = true, ""
 	p.Change.Specs = []site.Spec{clone.Spec}
+	p.Change.KeepsHosts = true
 	if err := errors.Join(m.handover.AddTo(m.ctx, m.server, &p.Change.SiteChange), p.Put(moved), p.Put(staying)); err != nil {
 		return err
 	}

@@ -35,7 +35,10 @@ type Change struct {
 	Restores bool                // the caller fills the new databases afterwards
 	Publish  bool                // the administrator intends it to serve what has been protected
 	Routine  bool                // nobody could decide about its effect, as with a renewal, so no answers are compared
-	Revokes  bool                // it only ends a login, so a changed template must neither hold it up nor be applied
+
+	// KeepsHosts says that the change is not about how its sites are served, as when it ends a login. A changed template
+	// then neither holds it up nor is applied, except to a site that moves to another user.
+	KeepsHosts bool
 
 	// Predecessors are the deleted sites whose files new sites get, by the new domain. They are marked as suspended,
 	// since nothing serves them.
@@ -85,7 +88,7 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	for i := range ch.Specs {
 		local.Concerns(ctx, ch.Specs[i].Domain)
 	}
-	if ch.Revokes {
+	if ch.KeepsHosts {
 		ch.keepVirtualHosts(before)
 	}
 	pages, err := e.watchAnswers(ctx, ch, before)

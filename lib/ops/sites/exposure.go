@@ -55,7 +55,7 @@ func (e *Editor) checkSourceStaysPrivate(ch *Change, before map[string]*state.Si
 		if ch.Publish {
 			continue
 		}
-		if edit.Before.Suspended && !edit.After.Suspended {
+		if edit.Before.IsParked() && !edit.After.IsParked() {
 			wrong.Add(e.checkResumedSource(edit))
 		}
 		if !sitecheck.Publishes(e.Root, &edit.Before.Site, &edit.After.Site) {
@@ -69,7 +69,7 @@ func (e *Editor) checkSourceStaysPrivate(ch *Change, before map[string]*state.Si
 	return wrong.Join()
 }
 
-// checkResumedSource fails if a site that is resumed would serve the files of the web application that it had last.
+// checkResumedSource fails if a site that comes back online would serve the files of the web application that it had last.
 func (e *Editor) checkResumedSource(edit answers.Edit) error {
 	last := answers.AsLastServed(e.Server, edit.Before)
 	if !sitecheck.Publishes(e.Root, &last.Site, &edit.After.Site) {
@@ -77,7 +77,7 @@ func (e *Editor) checkResumedSource(edit answers.Edit) error {
 	}
 	return fault.Hint(publishingError(&last.Site, &edit.After.Site),
 		"set the application first: iwx-site program set %[1]s %[2]s --web -- COMMAND\n"+
-			"to serve that directory anyway: iwx-site resume %[1]s --publish", edit.After.Domain, last.WebApplication().Name)
+			"to serve that directory anyway, repeat the command with --publish", edit.After.Domain, last.WebApplication().Name)
 }
 
 // InheritsSource reports whether a new site of a change would serve the files of a deleted site's web application.
@@ -86,10 +86,13 @@ func (e *Editor) InheritsSource(ch *Change, domain string) bool {
 	return former != nil && sitecheck.Publishes(e.Root, &answers.AsLastServed(e.Server, former).Site, &ch.Spec(domain).Site)
 }
 
-// keepVirtualHosts gives the existing sites of a change the virtual hosts that they have, whatever their templates say now.
+// keepVirtualHosts gives the sites that stay with their users the virtual hosts that they have, whatever their templates
+// say now.
 func (ch *Change) keepVirtualHosts(before map[string]*state.SiteRow) {
 	for _, edit := range ch.edits(before) {
-		edit.After.VHost = edit.Before.VHost
+		if edit.After.UID == edit.Before.UID {
+			edit.After.VHost = edit.Before.VHost
+		}
 	}
 }
 
@@ -177,18 +180,24 @@ func getsNewFiles(row *state.SiteRow, after *site.Spec) bool {
 	return row.UID == after.UID && after.ServesFiles() && (!row.ServesFiles() || row.DocumentRoot() != after.DocumentRoot())
 }
 
-// rememberServed has each site that a change suspends remember how it was served, and each other one forget that.
+// rememberServed has each site that a change parks remember how it was served, and each other one forget that.
 func (e *Editor) rememberServed(ch *Change, before map[string]*state.SiteRow) {
 	for i := range ch.Specs {
 		spec := &ch.Specs[i]
-		row := before[spec.Domain]
-		switch {
-		case !spec.Suspended:
+		if !spec.IsParked() {
 			spec.LastServed = nil
-		case row != nil && row.UID == spec.UID:
-			spec.RememberServed(answers.AsLastServed(e.Server, &row.Spec))
-		case ch.Predecessors[spec.Domain] != nil:
-			spec.RememberServed(answers.AsLastServed(e.Server, ch.Predecessors[spec.Domain]))
+			continue
+		}
+		former := ch.Predecessors[spec.Domain]
+		if row := before[spec.Domain]; row != nil && row.UID == spec.UID {
+			former = &row.Spec
+		}
+		if former == nil {
+			continue
+		}
+		served := answers.AsLastServed(e.Server, former)
+		if spec.Suspended || served.Redirect == "" { // A site that has only ever redirected has nothing to remember.
+			spec.RememberServed(served)
 		}
 	}
 }

@@ -182,7 +182,7 @@ type keyDeleteVerb struct {
 // Run deletes keys of the site.
 func (v *keyDeleteVerb) Run(c *cli.Context, server *local.Server) error {
 	return cascade.Edit(c, server, v.Domain, "changed the keys of site", v.Flags, func(p *plan.Plan, s *site.Site) error {
-		p.Change.Revokes = true
+		p.Change.KeepsHosts = true
 		list := keysOf(s)
 		for _, name := range v.Key {
 			is := func(k site.Key) bool { return k.Fingerprint == name || k.Comment == name }

@@ -34,7 +34,7 @@ func (v *passwordVerb) Run(c *cli.Context, server *local.Server) error {
 		done = "set the SFTP password of site"
 	}
 	err = cascade.Edit(c, server, v.Domain, done, v.Flags, func(p *plan.Plan, s *site.Site) error {
-		p.Change.Revokes = true
+		p.Change.KeepsHosts = true
 		s.Password = hash
 		return nil
 	})

@@ -115,10 +115,10 @@ func (s *watched) mayChangePrograms() bool {
 	return front.kind == frontPage && (was.status != is.status || was.last != is.last || was.program != is.program)
 }
 
-// AsLastServed returns the version of a site that visitors got last, which for a suspended one is from before that.
+// AsLastServed returns the version of a site that visitors got last, which for a parked one is from before that.
 func AsLastServed(server *local.Server, stored *site.Spec) *site.Spec {
 	last := stored.LastServed
-	if !stored.Suspended || last == nil || last.VHost == "" {
+	if !stored.IsParked() || last == nil || last.VHost == "" {
 		return asResumed(server, stored)
 	}
 	served := *stored

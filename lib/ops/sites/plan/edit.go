@@ -2,6 +2,7 @@ package plan
 
 import (
 	"cmp"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -48,6 +49,7 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	case v.NoShell:
 		s.Shell = site.NoShell
 	}
+	p.Change.KeepsHosts = reflect.DeepEqual(*v, Edit{NoShell: true})
 	s.Localhost = (s.Localhost || v.Localhost) && !v.NoLocalhost
 	p.htaccess = v.Htaccess != ""
 	if err := cmp.Or(setPages(s, v.Index, v.Missing), setClosed(s, v.Close, v.NoClose)); err != nil {
