@@ -11,7 +11,7 @@ import (
 // While rspamd does not answer, nothing checks who sends as whom, so customers' mail has to wait. Incoming mail and
 // alerts do not. Postfix must choose between the two when a client connects:
 //
-//   - The submission ports defer everyone. Mail from sendmail(1) on the manager arrives there too.
+//   - The submission ports defer everyone, and so does programPort.
 //   - Port 25 defers the cluster's own servers, and accepts all others.
 //   - fallbackPort accepts what those two have deferred, from the cluster's Postfixes. The nodes try it for incoming
 //     mail and alerts, and the manager for root's mail.
@@ -96,8 +96,31 @@ func (s *Spec) inboundRoute() string {
 	return fmt.Sprintf("relay:[%s]:25,[%[1]s]:%d", s.Manager, fallbackPort)
 }
 
+// programPort is where the manager's Postfix passes mail from sendmail(1) to the filter. The submission ports cannot
+// serve for that, because they drop every connection while Dovecot, which checks their logins, is down.
+const programPort = 11326
+
 // programRoute returns the route from sendmail(1) to the filter, on the manager.
-func (s *Spec) programRoute() string { return fmt.Sprintf("iwx:[%s]:587", s.loopback()) }
+func (s *Spec) programRoute() string { return fmt.Sprintf("iwx:[%s]:%d", s.loopback(), programPort) }
+
+// programEntries returns the entry of master.cf for programPort. It treats Postfix as port 587 treats a local program,
+// but offers no login, and smtp-user.sh turns all other programs away.
+func programEntries(p Places, s *Spec) map[string]string {
+	name := fmt.Sprint(s.loopback(), ":", programPort)
+	entry := name + " inet n - n - - smtpd -o syslog_name=postfix/iwx-programs -o mail_name=" + submissionName +
+		" -o smtpd_tls_security_level=encrypt -o smtpd_tls_ask_ccert=no -o smtpd_sasl_auth_enable=no" +
+		" -o smtpd_milter_maps=cidr:" + p.Table(strictForAll) + s.localPrograms() +
+		" -o local_header_rewrite_clients=permit_inet_interfaces -o " + checkSender + "=" + askTwice +
+		" -o smtpd_client_restrictions= -o smtpd_helo_restrictions= -o smtpd_sender_restrictions=" +
+		" -o smtpd_recipient_restrictions= -o smtpd_relay_restrictions=permit_mynetworks,defer"
+	return map[string]string{name + "/inet": entry}
+}
+
+// localPrograms returns the options with which a listener trusts only this server, whose mail the filter then sees
+// under the login "node".
+func (s *Spec) localPrograms() string {
+	return " -o milter_macro_defaults=auth_authen=node -o mynetworks=" + strings.ReplaceAll(networks(s.Local), " ", ",")
+}
 
 // rootRoute is programRoute for root, who sends the alerts.
 func (s *Spec) rootRoute() string {

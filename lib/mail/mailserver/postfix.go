@@ -194,11 +194,12 @@ func MasterCF(p Places, s *Spec, kind string, srs, filter bool) map[string]strin
 		" -o receive_override_options=no_milters"
 	entries["iwx-cleanup/unix"] = "iwx-cleanup unix n - n - 0 cleanup -o virtual_alias_maps=" + noCopies +
 		quoteNames + ",regexp:" + p.Table("programs") + noOtherChecks
+	maps.Copy(entries, programEntries(p, s))
 	maps.Copy(entries, fallbackEntries(s))
 	hop := " unix - - n - - smtp -o syslog_name=" + ownHop + " -o smtp_bind_address=" + at +
 		" -o smtp_tls_wrappermode=no -o smtp_generic_maps= -o smtp_header_checks=" + internalHop
 
-	// While the filter defers mail, port 587 also defers STARTTLS. It would refuse an attempt without TLS for good.
+	// While the filter defers mail, programPort also defers STARTTLS. It would refuse an attempt without TLS for good.
 	entries["iwx/unix"] = "iwx" + hop + " -o smtp_tls_security_level=encrypt"
 	entries[secondPass+"/unix"] = secondPass + hop + " -o smtp_tls_security_level=may -o smtp_helo_name=" + forwardDomain
 
@@ -234,9 +235,9 @@ func submissionEntries(p Places, s *Spec) map[string]string {
 	for name, tls := range map[string]string{"submission": "smtpd_tls_security_level=encrypt", "submissions": "smtpd_tls_wrappermode=yes"} {
 		trusted, others := "", "reject"
 		if s.HasMailboxes && name == "submission" {
-			// The manager's own programs arrive here. The filter sees them as the login "node".
+			// The manager's own programs need no login. Mail that an earlier version has queued also arrives here.
 			trusted = "permit_mynetworks,"
-			others = "defer -o milter_macro_defaults=auth_authen=node -o mynetworks=" + strings.ReplaceAll(networks(s.Local), " ", ",")
+			others = "defer" + s.localPrograms()
 		}
 		for _, at := range s.listenPrefixes() {
 			entries[at+name+"/inet"] = at + name + " inet n - n - - smtpd -o syslog_name=postfix/" + name + " -o " + tls + " -o smtpd_tls_ask_ccert=no -o smtpd_sasl_auth_enable=yes" +

@@ -46,7 +46,7 @@ name_user() {
   fi
   case $user:$to in
   "$postfix":*) ;; # an internal hop: the message names its sender already
-  ?*:"$forward" | ?*:"$fallback") action='REJECT This port is internal' ;;
+  ?*:"$forward" | ?*:"$fallback" | ?*:"$programs") action='REJECT This port is internal' ;;
   ?*:25 | ?*:465 | ?*:587 | ????*:*) action="PREPEND Received: by localhost (SMTP, from userid $user); $(date -R)" ;;
   :*) action='DEFER Cannot identify the local sender' ;;
   esac
