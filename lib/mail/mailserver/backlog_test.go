@@ -64,8 +64,9 @@ func TestRejections(t *testing.T) {
 	}
 	for history, want := range map[string]bool{
 		"------------": true, "+-+-+----": true, "-----???": true, "77777": true, "ddddd": true, "sssss": true,
-		"000000": false, "ffffff": false,
-		"---": false, "????????": false, "~~~~~~~~": false, "+-+-+-+-+-": false, "-------+++": false,
+		"000000": false, "ffffff": false, "000000000000": true, "+0000000000": true, "000000+000000": false, "0000000000+": false,
+		"????????????": false,
+		"---":          false, "????????": false, "~~~~~~~~": false, "+-+-+-+-+-": false, "-------+++": false,
 	} {
 		var list []handoff
 		for i, letter := range history {
@@ -77,6 +78,25 @@ func TestRejections(t *testing.T) {
 		got := rejections(list)
 		if strings.Contains(got["big.example"].Reason, "block list") != want || len(got) > 1 {
 			t.Errorf("%s: got %+v, want an alert: %t", history, got, want)
+		}
+	}
+}
+
+// TestPlainRefusals: refusals without a code count by their different addresses, even if those share one message.
+func TestPlainRefusals(t *testing.T) {
+	const format = "Jan  3 10:00:00 mgr postfix/smtp[1]: A%d: to=<u%d@big.example>, relay=mx.big.example[192.0.2.1]:25, " +
+		"dsn=5.0.0, status=bounced (host mx said: 550 go away (in reply to RCPT TO command))"
+	for _, tt := range []struct {
+		messages, addresses int
+		want                bool
+	}{{1, 12, true}, {12, 12, true}, {12, 3, false}} {
+		var list []handoff
+		for i := range 12 {
+			o, _ := readHandoff(fmt.Sprintf(format, i%tt.messages, i%tt.addresses), "postfix/smtp", false, time.Now())
+			list = append(list, o)
+		}
+		if got := rejections(list); (got["big.example"].Size > 0) != tt.want {
+			t.Errorf("%+v: got %+v", tt, got)
 		}
 	}
 }

@@ -150,6 +150,8 @@ const (
 
 	minRejected = 5 // messages that a provider has to reject, so that a few to a mistyped domain raise no alert
 	minRefused  = 3 // messages of one sender that a smart host has to refuse
+
+	minAddresses = 10 // different recipients that a provider has to refuse in a row, if it does not say why
 )
 
 // failures returns the failures among the recent outcomes, and whether most have failed without a recovery since.
@@ -181,10 +183,37 @@ func refusals(list []handoff) Pile {
 	return Pile{}
 }
 
-// rejections returns the bounces at each provider that rejects most messages.
+// rejections returns the bounces at each provider that rejects most messages, or every recipient.
 func rejections(list []handoff) map[string]Pile {
-	list = lists.Filter(list, func(o handoff) bool { return !o.isVague() })
-	return mostlyBounced(list, minRejected, func(o handoff) string { return o.provider })
+	piles := refusingEveryone(list)
+	explained := lists.Filter(list, func(o handoff) bool { return !o.isVague() })
+	maps.Copy(piles, mostlyBounced(explained, minRejected, func(o handoff) string { return o.provider }))
+	return piles
+}
+
+// refusingEveryone returns the bounces at each provider that has refused minAddresses different recipients since it last
+// accepted one. Vague refusals count here, since so many addresses in a row are hardly all mistyped.
+func refusingEveryone(list []handoff) map[string]Pile {
+	refused := map[string][]handoff{}
+	for _, o := range list {
+		if o.State == "sent" {
+			delete(refused, o.provider)
+		}
+		if o.State == "bounced" && o.provider != "" && strings.HasSuffix(o.Reason, afterRecipient) {
+			refused[o.provider] = append(refused[o.provider], o)
+		}
+	}
+	piles := map[string]Pile{}
+	for provider, bounces := range refused {
+		addresses := map[string]bool{}
+		for _, o := range bounces {
+			addresses[strings.ToLower(o.To)] = true
+		}
+		if len(addresses) >= minAddresses {
+			piles[provider], _ = failures(bounces)
+		}
+	}
+	return piles
 }
 
 // mostlyBounced returns the bounces of each group in which most messages bounce, and at least so many. The group "" is
