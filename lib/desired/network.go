@@ -162,3 +162,14 @@ func (c *Cluster) allAddresses() []netip.Addr {
 	slices.SortFunc(list, netip.Addr.Compare)
 	return slices.Compact(list)
 }
+
+// InsideAddresses returns the address of each server within the cluster, by each of its public addresses.
+func (c *Cluster) InsideAddresses() map[netip.Addr]netip.Addr {
+	inside := map[netip.Addr]netip.Addr{}
+	for _, server := range c.Servers() {
+		for _, addr := range c.Public(server.Addrs...) {
+			inside[addr] = server.Addrs[0]
+		}
+	}
+	return inside
+}

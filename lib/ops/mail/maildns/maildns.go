@@ -82,14 +82,10 @@ func NewFinder(server *local.Server, cluster *desired.Cluster, domains []string)
 	present, _ := host.Addresses() // Without them, those that the cluster has recorded still count.
 	f.own = append(f.own, cluster.OtherMailAddresses(lists.Map(present, host.Address.Addr))...)
 	f.behindNAT = slices.ContainsFunc(values.Mail, func(addr netip.Addr) bool { return addr.IsGlobalUnicast() && !host.IsPublic(addr) })
-	public.Inside = map[netip.Addr]netip.Addr{}
+	public.Inside = cluster.InsideAddresses()
 	for _, s := range cluster.Servers() {
-		outside := cluster.Public(s.Addrs...)
-		f.own = slices.Concat(f.own, s.Addrs, outside)
+		f.own = slices.Concat(f.own, s.Addrs, cluster.Public(s.Addrs...))
 		f.domains = append(f.domains, strings.ToLower(s.Name))
-		for _, addr := range outside {
-			public.Inside[addr] = s.Addrs[0]
-		}
 	}
 	return f
 }

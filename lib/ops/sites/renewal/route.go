@@ -25,17 +25,24 @@ const lookLimit = 20 * time.Second
 // A router chooses how names are validated.
 type router struct {
 	resolver  *lookup.Resolver
+	public    *lookup.Public // finds the addresses that the authority sees
 	providers map[string]certorder.Provider
 	zones     *dnsops.Zones
 }
 
 // newRouter reads the zones and providers once for all sites of a renewal.
-func (r *renewal) newRouter() (t *router, err error) {
-	t = &router{resolver: lookup.New(r.Root)}
-	if t.providers, err = r.Store.DNSProviders(r.ctx); err == nil {
-		t.zones, err = dnsops.Read(r.ctx, r.Server)
+func (r *renewal) newRouter() (*router, error) {
+	providers, err := r.Store.DNSProviders(r.ctx)
+	if err != nil {
+		return nil, err
 	}
-	return t, err
+	zones, err := dnsops.Read(r.ctx, r.Server)
+	if err != nil {
+		return nil, err
+	}
+	public := lookup.NewPublic(r.Root)
+	public.Inside = zones.Cluster.InsideAddresses()
+	return &router{resolver: lookup.New(r.Root), public: public, providers: providers, zones: zones}, nil
 }
 
 // providersChanged reports whether the DNS providers differ from those that this renewal has used.
@@ -54,7 +61,7 @@ func (t *router) look(ctx context.Context, name string, last certorder.Failure, 
 	record := certorder.Label + domain
 	chain, followErr := t.resolver.Follow(ctx, record)
 	place := "nowhere"
-	addrs, err := t.resolver.Addresses(ctx, domain)
+	addrs, err := t.public.Addresses(ctx, domain)
 	if slices.ContainsFunc(addrs, t.isOurs) {
 		place = "here"
 	} else if addrs != nil {
@@ -120,7 +127,7 @@ func (t *router) advise(ctx context.Context, domain, name string) string {
 	ctx, cancel := context.WithTimeout(ctx, lookLimit)
 	defer cancel()
 	var lines []string
-	if addrs, err := t.resolver.Addresses(ctx, name); err == nil && !strings.HasPrefix(name, site.Wildcard) {
+	if addrs, err := t.public.Addresses(ctx, name); err == nil && !strings.HasPrefix(name, site.Wildcard) {
 		switch others := slices.DeleteFunc(slices.Clone(addrs), t.isOurs); {
 		case addrs == nil:
 			lines = append(lines, name+" has no address; point it to the cluster")
