@@ -14,6 +14,10 @@ import (
 type MX struct {
 	Hosts []string `json:"hosts"` // the most preferred ones, sorted; none if the domain accepts no mail (RFC 7505)
 	Here  bool     `json:"here"`  // one of them has an address of the cluster
+
+	// Others is set if Here is true, but some of the hosts are clearly not the cluster's, and has only those. Its own Here
+	// is false, which is what the state's index of notable domains looks for.
+	Others *MX `json:"others,omitempty"`
 }
 
 // LastMX is what the lookups of a domain's MX record have found.
@@ -120,6 +124,10 @@ func (r *Routing) Disagreement() (detail, hint string) {
 	case r.Filtered && r.Last.Here:
 		return "mail bypasses the filter: " + record + " points to this cluster (" + hosts + ")",
 			"name the filter: " + add + " --mx FILTER\nif it has no filter any more: " + add + " --local-mx"
+	case r.Last.Others != nil:
+		others := strings.Join(r.Last.Others.Hosts, ", ")
+		return record + " also points to " + others + " with the same preference, so part of its mail goes there",
+			"delete the MX record for " + others + "\nif its mailboxes are there, delete the cluster's instead, and run: " + add + " --send-only"
 	case r.Arrives():
 		return "", ""
 	}

@@ -88,6 +88,7 @@ func storedRoutes(t testing.TB, routes []mail.Route, last mail.LastMX) *local.Se
 func TestRouteConditions(t *testing.T) {
 	since := time.Unix(1e9, 0)
 	own, other := mail.MX{Hosts: []string{"own.example"}, Here: true}, mail.MX{Hosts: []string{"other.example"}}
+	shared := mail.MX{Hosts: []string{"other.example", "own.example"}, Here: true, Others: &other}
 	direct, filtered, sendOnly := mail.Route{}, mail.Route{Filtered: true}, mail.Route{SendOnly: true}
 	for _, tt := range []struct {
 		route mail.Route
@@ -97,6 +98,7 @@ func TestRouteConditions(t *testing.T) {
 		{direct, mail.LastMX{}, ""},
 		{direct, mail.LastMX{MX: own, Since: since}, ""},
 		{direct, mail.LastMX{MX: other, Since: since}, "differs ok;"},
+		{direct, mail.LastMX{MX: shared, Since: since}, "differs ok;"},
 		{direct, mail.LastMX{Since: since}, "differs ok;"},
 		{direct, mail.LastMX{Doubt: mail.Doubt{Reason: "no record", Missing: true}}, "differs ok;"},
 		{direct, mail.LastMX{MX: own, Since: since, Doubt: mail.Doubt{Reason: "no resolver"}}, "no answer ok;"},

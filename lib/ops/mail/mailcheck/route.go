@@ -58,6 +58,8 @@ func (d *domainChecker) checkMX(addRecords string) {
 		detail, hint = answer.Missing, addRecords
 	case d.routing.Leaving, d.routing.Arriving, route.Filtered && answer.MX.Here: // The mail still arrives.
 		severity = condition.Warning
+	case !route.SendOnly && answer.MX.Others != nil: // Part of it does.
+		severity = condition.Warning
 	}
 	d.addDNSResult("MX", nil, severity, detail, hint)
 }

@@ -127,6 +127,7 @@ func (f *Finder) Find(ctx context.Context, domain string) (a Answer) {
 	}
 	a.Servers = servers
 	var mx mail.MX
+	var others []string
 	var doubt error
 	anyExists := false
 	for _, server := range servers {
@@ -145,9 +146,17 @@ func (f *Finder) Find(ctx context.Context, domain string) (a Answer) {
 		if err != nil {
 			doubt = err
 		}
-		anyExists, mx.Here = true, mx.Here || overlap(addrs, f.own)
+		anyExists = true
+		if overlap(addrs, f.own) {
+			mx.Here = true
+		} else if err == nil {
+			others = append(others, server.Host)
+		}
 	}
 	mx.Hosts = lists.Unique(mx.Hosts)
+	if mx.Here && others != nil {
+		mx.Others = &mail.MX{Hosts: lists.Unique(others)}
+	}
 	switch {
 	case doubt != nil && !mx.Here:
 		a.Err = doubt

@@ -49,6 +49,10 @@ func TestFind(t *testing.T) {
 		{fakeDNS{"10 other.example.", "20 own.example."}, false, "{[other.example] false}"},
 		{fakeDNS{"10 own.example.", "10 down.example."}, false, "{[down.example own.example] true}"},
 		{fakeDNS{"10 other.example.", "10 nothing.example."}, false, "{[nothing.example other.example] false}"},
+		{fakeDNS{"10 own.example.", "10 other.example."}, false, "{[other.example own.example] true} shared with [other.example]"},
+		{fakeDNS{"10 own.example.", "20 other.example."}, false, "{[own.example] true}"},
+		{fakeDNS{"10 own.example.", "10 nothing.example."}, false, "{[nothing.example own.example] true}"},
+		{fakeDNS{"10 own.example.", "10 mail.a.example."}, true, "{[mail.a.example own.example] true}"},
 		{fakeDNS{"0 ."}, false, "{[] false}"},
 		{nil, false, "missing"},
 		{fakeDNS{"10 nothing.example.", "20 other.example."}, false, "missing"},
@@ -66,7 +70,10 @@ func TestFind(t *testing.T) {
 		}
 		answer, got := f.Find(t.Context(), "a.example"), "unknown"
 		if answer.MX != nil {
-			got = fmt.Sprint(*answer.MX)
+			got = fmt.Sprintf("{%v %t}", answer.MX.Hosts, answer.MX.Here)
+			if answer.MX.Others != nil {
+				got += fmt.Sprint(" shared with ", answer.MX.Others.Hosts)
+			}
 		} else if answer.Missing != "" {
 			got = "missing"
 		}
