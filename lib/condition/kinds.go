@@ -75,6 +75,7 @@ const (
 	KindRejectedMail = "rejected mail" // a provider rejects most of the cluster's mail
 	KindMailMove     = "mail move"     // a domain's mail moves away or here, and waits for its MX record to change
 	KindMailRoute    = "mail route"    // a domain's public MX record disagrees with its route, or cannot be looked up
+	KindMailbox      = "mailbox"       // a mailbox has reached its quota
 )
 
 // Protection against the loss of the manager.

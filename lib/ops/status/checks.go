@@ -65,6 +65,7 @@ func (r *inspection) managerChecks() []check {
 		r.ask(certstatus.Conditions),
 		r.ask(dnsops.SigningConditions),
 		r.ask(mailops.Conditions),
+		r.ask(mailops.FullMailboxConditions),
 		r.ask(sitehost.UnitConditions),
 		r.reportMemory,
 		infallible(r.reportSelfTests),

@@ -143,7 +143,7 @@ func (v *editVerb) Run(c *cli.Context, m *mailboxes) error {
 	if v.Incoming == "discard" && m.hasVacation(c, a.Name) {
 		warnNoReply(c, a.Name)
 	}
-	return m.changeAccount(c, a.Name, func(a *mail.Address) error {
+	err = m.changeAccount(c, a.Name, func(a *mail.Address) error {
 		if v.Incoming != "" {
 			a.Discard = v.Incoming == "discard"
 		}
@@ -162,6 +162,10 @@ func (v *editVerb) Run(c *cli.Context, m *mailboxes) error {
 		}
 		return nil
 	})
+	if err != nil || v.Quota == "" {
+		return err
+	}
+	return mailops.FollowQuota(c, m.Server, a.Name)
 }
 
 // readSendAs parses the arguments of --send-as and --no-send-as. An address in one of the cluster's domains must exist.
