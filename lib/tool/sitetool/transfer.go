@@ -295,16 +295,26 @@ type renameVerb struct {
 	cli.Output
 	Publish bool          `help:"Proceed even if visitors then get something that was protected."`
 	DryRun  bool          `help:"Show what would be done, without changing anything."`
-	Timeout time.Duration `name:"wait-timeout" default:"5m" placeholder:"TIME" help:"Maximum time to wait for the nodes."`
+	Wait    bool          `help:"Also wait for the new certificate of a site with --tls auto."`
+	Timeout time.Duration `name:"wait-timeout" default:"5m" placeholder:"TIME" help:"Maximum time to wait for the nodes, and then for the certificate."`
 	Domain  string        `arg:"" complete:"site" help:"The site's domain name."`
 	New     string        `arg:"" help:"Its new domain name."`
 }
 
-// Run gives a site another domain, and waits until no node serves the old one.
+// Run gives a site another domain, and waits until no node serves the old one. With --wait, it also waits for an
+// automatic certificate.
 func (v *renameVerb) Run(c *cli.Context, server *local.Server) error {
 	renaming, err := lifecycle.PlanRenaming(c, server, v.Domain, v.New, v.DryRun)
 	if err != nil {
 		return err
 	}
-	return preview.Run(c, v.Output, v.DryRun, renaming.Steps, func() error { return renaming.Run(c, v.Publish, v.Timeout) })
+	return preview.Run(c, v.Output, v.DryRun, renaming.Steps, func() error {
+		if err := renaming.Run(c, v.Publish, v.Timeout); err != nil {
+			return err
+		}
+		if !v.Wait {
+			return nil
+		}
+		return renaming.AwaitCertificate(c, v.Timeout)
+	})
 }

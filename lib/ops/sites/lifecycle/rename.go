@@ -12,6 +12,7 @@ import (
 	"iwx/lib/ops/sites/appurl"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/plan"
+	"iwx/lib/ops/sites/renewal"
 	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/state"
@@ -129,6 +130,13 @@ func (r *Renaming) Run(ctx context.Context, publish bool, timeout time.Duration)
 	}
 	server.Hint("to redirect the old name: " + redirectCommand(&r.gone, &renamed.Site))
 	return r.editor.Remove(ctx, []state.SiteRow{{Spec: old}})
+}
+
+// AwaitCertificate follows Run. If the site has an automatic certificate, it obtains that for the new names, and waits up
+// to timeout until every web server presents it. It releases the lock of the sites.
+func (r *Renaming) AwaitCertificate(ctx context.Context, timeout time.Duration) error {
+	r.editor.Unlock()
+	return renewal.Await(ctx, r.editor.Server, r.change.Specs, await.Flags{Asked: true, Timeout: timeout})
 }
 
 // redirectCommand returns the command that keeps links to the former names of a site working.
