@@ -68,8 +68,8 @@
 // lib/ops/takeover/next.go: a pure function of the stored phase, the manager's answer and the age of the mirror. That
 // package's documentation lists the phases of a switchover and a failover, and the file of each.
 //
-// What needs attention is decided by status.Conditions, in lib/ops/status/status.go, for status, alerts and metrics alike.
-// It runs the checks that lib/ops/status/checks.go lists.
+// What needs attention is decided by status.Inspect, in lib/ops/status/status.go, for status, alerts and metrics alike.
+// It runs the checks that lib/ops/status/checks.go lists, and adds what the watchers in lib/queued/watchers.go have seen.
 //
 // The virtual host of a site is written by vhost.Server.Put, in lib/site/vhost/put.go, from a template
 // that vhost.Server.Render fills in. What else has to happen so that a site changes on all servers, or on none, is in

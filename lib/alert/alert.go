@@ -32,6 +32,10 @@ type Told struct {
 	Follows  bool   `json:"follows,omitempty"`  // it was last seen as the consequence of another problem
 	Headline string `json:"headline,omitempty"` // of the last message, for the one that says that it is over
 	Effect   Effect `json:"effect,omitempty"`   // likewise
+
+	// Items has the items of its conditions that the messages have named, each with the time at which it went away, if it has.
+	Items     map[string]time.Time `json:"items,omitempty"`
+	NewItemAt time.Time            `json:"new_item_at,omitzero"` // since when it has had another one
 }
 
 // Memory records the messages that one way has sent, and why it cannot send at present.
@@ -40,6 +44,9 @@ type Memory struct {
 	Error    string          `json:"error,omitempty"` // of the last message; "": it was sent
 	Hint     string          `json:"hint,omitempty"`
 	FailedAt time.Time       `json:"failed_at"` // the first time in a row
+
+	QueuedAt time.Time `json:"queued_at,omitzero"` // when sendmail(1) got the first message that is not known to have left
+	Stuck    string    `json:"stuck,omitempty"`    // why that message is overdue
 }
 
 // ForgetUnreported forgets the problems that began before boot and were never reported, so that their delay starts again.
@@ -53,6 +60,11 @@ func Conditions(memories map[string]Memory) (list []condition.Condition) {
 	for _, way := range slices.Sorted(maps.Keys(memories)) {
 		if m := memories[way]; m.Error != "" {
 			list = append(list, condition.Condition{Kind: condition.KindAlert, Item: way, State: "not sent", Severity: condition.Failed, Since: m.FailedAt, Detail: m.Error, Hint: m.Hint})
+		} else if m.Stuck != "" {
+			list = append(list, condition.Condition{
+				Kind: condition.KindAlert, Item: way, State: "not sent", Severity: condition.Failed, Since: m.QueuedAt, Detail: m.Stuck,
+				Hint: "check the mail server: systemctl status postfix; postqueue -p\nonce the cause is fixed: postqueue -f",
+			})
 		}
 	}
 	return list
@@ -205,6 +217,7 @@ func Next(told map[string]Told, incidents []*Incident, rule Rule, now time.Time)
 		if p != nil {
 			t.noteRole(p, incident, now)
 		}
+		hasNewItem := t.noteItems(p, now)
 		age, say := wait.Since(t.Changed, now), t.present(now)
 		if say == "" && t.Said == "" && age >= steady {
 			continue // it is over, and no message about it is open: forget it
@@ -224,6 +237,10 @@ func Next(told map[string]Told, incidents []*Incident, rule Rule, now time.Time)
 			item.Headline, item.Effect = p.Headline, incident.Effect
 		}
 		switch {
+		case say == t.Said && hasNewItem && say != flapping:
+			item.Said = "" // It is more than a reminder.
+			news = append(news, item)
+			due = due || wait.Since(t.NewItemAt, now) >= max(rule.Delay, p.Wait)
 		case say == t.Said:
 			if say != "" {
 				lasting = append(lasting, item)
@@ -249,6 +266,7 @@ func Say(told map[string]Told, news []News, now time.Time) {
 		t := told[n.Key]
 		t.Said, t.SaidAt = n.Say, now
 		t.Headline, t.Effect = n.Headline, n.Effect
+		t.sayItems(n.Problem)
 		told[n.Key] = t
 	}
 }

@@ -79,6 +79,8 @@ func (s *Situation) effectOfCondition(c condition.Condition, server string, inci
 			return Down
 		}
 		return Partly // Only some sites need that version of PHP, a database or sessions.
+	case condition.FailedPoolCheck.Matches(c) && condition.WebPool.Matches(c):
+		return MaybeDown // Other pages may work.
 	case condition.EmptyWebPool.Matches(c):
 		if s.webServers("up", "starting", "fallback") != nil {
 			return MaybeDown // There is a fallback, or another pool has a server.

@@ -18,6 +18,7 @@ type Situation struct {
 	Standby    string                // its name; "" if there is none, or this server does not know it
 	Drained    []string              // the nodes that are drained for all services
 	Database   Database
+	Partial    bool // a check has failed, so a problem that is not listed may still exist
 
 	ReplacesBroken bool          // automatic failover is armed for a broken manager too
 	Hold           time.Duration // another server reports these problems, so this one waits for so long
@@ -52,6 +53,9 @@ const planned = 15 * time.Minute
 // rearming is the time for which automatic failover may not be ready: after a takeover, the old manager has to rejoin.
 const rearming = 5 * time.Minute
 
+// nextRound is the time for which a duty may still count as failing after its cause has ended, such as an outage of the manager.
+const nextRound = 6 * time.Minute
+
 // problems groups the conditions by server and kind, the most severe first. It leaves out warnings about sites, and
 // all other conditions of an unreachable server.
 func (s *Situation) problems() (problems []*Problem) {
@@ -84,6 +88,9 @@ func (s *Situation) problems() (problems []*Problem) {
 			}
 			if c.Kind == condition.KindFailover && c.State == string(failover.NotReady) {
 				p.Wait = rearming
+			}
+			if c.Kind == condition.KindDuty {
+				p.Wait = nextRound
 			}
 			problems = append(problems, p)
 		}

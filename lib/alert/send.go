@@ -34,17 +34,22 @@ type Channel struct {
 	Name string // "mail" or "command"
 	To   string // for people
 	Send func(context.Context, *Message) error
+
+	Queues bool // a message may still be on this server after Send
 }
 
 // Channels returns the ways that are set.
 func (s *Spec) Channels() (ways []Channel) {
 	if len(s.Mail) > 0 {
-		ways = append(ways, Channel{"mail", strings.Join(s.Mail, ", "), func(ctx context.Context, m *Message) error { return mail(ctx, s.Mail, m) }})
+		send := func(ctx context.Context, m *Message) error { return mail(ctx, s.Mail, m) }
+		ways = append(ways, Channel{Name: "mail", To: strings.Join(s.Mail, ", "), Send: send, Queues: true})
 	}
 	if s.Command != "" {
-		ways = append(ways, Channel{"command", s.Command, func(ctx context.Context, m *Message) error {
-			return run(ctx, "the command "+s.Command, m.Text, []string{"IWX_SUBJECT=" + m.Subject, "IWX_SERVER=" + m.Server, "IWX_VERDICT=" + m.Verdict}, "sh", "-c", s.Command)
-		}})
+		send := func(ctx context.Context, m *Message) error {
+			env := []string{"IWX_SUBJECT=" + m.Subject, "IWX_SERVER=" + m.Server, "IWX_VERDICT=" + m.Verdict}
+			return run(ctx, "the command "+s.Command, m.Text, env, "sh", "-c", s.Command)
+		}
+		ways = append(ways, Channel{Name: "command", To: s.Command, Send: send})
 	}
 	return ways
 }

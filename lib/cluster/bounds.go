@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/lb/health"
 	"iwx/lib/queue/attempt"
@@ -174,20 +175,7 @@ func (b *bounds) attempt(a *Attempt) {
 func (b *bounds) status(s *Status) {
 	b.word("state", s.State, reportedStates...)
 	b.names("version or mode", s.Version, s.Mode)
-	b.names("web server", s.SilentWeb.Name)
-	b.texts(&s.SilentWeb.Why)
-	b.length("failed services", len(s.Services), MaxFailedServices)
-	for i := range s.Services {
-		f := &s.Services[i]
-		b.names("service", f.Name, f.Unit)
-		b.times("a failed service", f.Since)
-		b.texts(&f.Loss, &f.How, &f.Error)
-	}
-	b.length("faults of virtual hosts", len(s.BlockFaults), site.MaxBlockFaults)
-	for i := range s.BlockFaults {
-		f := &s.BlockFaults[i]
-		b.texts(&f.Block, &f.State, &f.Detail, &f.Change)
-	}
+	s.Conditions = slices.DeleteFunc(s.Conditions, isForManagerToFind).Bounded()
 	b.numbers("entry or epoch", s.Epoch, s.Done, s.Head, s.Running, s.WaitsAt, s.RetrySeen)
 	b.times("the running entry", s.RunningSince)
 	s.Beyond = 0 // only the manager sets it
@@ -216,12 +204,6 @@ func (b *bounds) status(s *Status) {
 		b.length("bytes in the path of a mount", len(m.Path), converge.MaxName)
 		b.texts(&m.Error)
 	}
-	b.texts(&s.LateMail.To, &s.LateMail.Reason)
-	b.sizes("number of held messages", int64(s.HeldMail.Messages))
-	b.length("mail limits", len(s.MailLimits), converge.MaxItems)
-	for i := range s.MailLimits {
-		b.texts(&s.MailLimits[i].What, &s.MailLimits[i].Raise)
-	}
 	if s.Leaving != nil {
 		b.texts(&s.Leaving.Waits)
 	}
@@ -233,11 +215,9 @@ func (b *bounds) status(s *Status) {
 		b.names("digest of the sites", r.Digest, r.Access)
 		b.texts(&r.Error)
 		b.texts(&r.NoOwnApache)
-		for _, list := range [][]site.Drift{r.Drifts, r.Busy, r.Crowded, r.Limited, r.Failing} {
-			b.length("faults of sites", len(list), site.MaxDrifts)
-			for i := range list {
-				b.texts(&list[i].Domain, &list[i].Description)
-			}
+		b.length("faults of sites", len(r.Drifts), site.MaxDrifts)
+		for i := range r.Drifts {
+			b.texts(&r.Drifts[i].Domain, &r.Drifts[i].Description)
 		}
 	}
 	if m := s.Mirror; m != nil {
@@ -261,11 +241,15 @@ func (b *bounds) status(s *Status) {
 		b.texts(&f.Witness, &f.Corosync.Reason, &f.Corosync.Hint, &f.Decision.Reason, &f.Decision.Hint, &f.Fence.Reason, &f.Fence.Hint)
 		b.texts(&f.Decision.Cause)
 	}
-	if p := s.Panics; p != nil {
-		b.sizes("panics", int64(p.Panics))
-		b.times("a panic", max(0, p.Last.UnixMilli()))
-		b.texts(&p.Daemon, &p.Work, &p.Error, &p.Place)
-	}
+}
+
+// isForManagerToFind reports whether a condition has no place in a node's list. Alerts take these kinds for the cause of
+// problems on other servers, so the manager derives them from what it has checked.
+func isForManagerToFind(c condition.Condition) bool {
+	return slices.Contains([]string{
+		condition.KindQueue, condition.KindManager, condition.KindStorage, condition.KindDatabases, condition.KindFailover,
+		condition.KindPool, condition.KindSelfTest, condition.KindCheck,
+	}, c.Kind)
 }
 
 // profile checks the state of a node's profile.

@@ -16,7 +16,6 @@ import (
 	"iwx/lib/queue/attempt"
 	"iwx/lib/site"
 	"iwx/lib/state"
-	"iwx/lib/sys/panics"
 )
 
 // fullest returns a report in which everything is as long as a correct node can send it.
@@ -30,7 +29,6 @@ func fullest(s *server) *cluster.Report {
 		Profile:  &converge.Status{Desired: "0123456789ab", LastApplied: converge.None, Error: text},
 		Leaving:  &cluster.LeaveProgress{Waits: text, Failed: true},
 		Sites:    &site.Report{Seen: uint64(now), Done: 3, Sites: 1000, Digest: strings.Repeat("0", 64), More: 7, Error: text},
-		Panics:   &panics.Count{Daemon: "iwx-queued", Panics: 2, Last: time.Now(), Work: text, Error: text, Place: text},
 	}}
 	for range cluster.MaxAttempts - 1 {
 		a := cluster.Attempt{Epoch: 1, Seq: 4, Attempt: len(r.Attempts) + 1, Started: now + int64(len(r.Attempts)), Ended: now, Duration: 1, Limit: 1, Outcome: cluster.OutcomeFailed, Signal: "RTMIN", Error: text, Note: text}

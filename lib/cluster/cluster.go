@@ -147,6 +147,7 @@ type Node struct {
 	FactsAt        time.Time  // when it sent Facts; zero: when it joined
 	Refused        string     // why another server using its certificate was refused, and when; "" for none
 	Status         Status     // its last report
+	Protocol       int        // as in Registration
 
 	Tail            Tail      // records that it has and this manager does not
 	MaybeLostFrom   uint64    // not 0: it may have records from this one on that this manager lost

@@ -154,6 +154,8 @@ type Manager struct {
 	// Sweep holds a Lock while it saves how much nodes have received, and a poll an RLock
 	// while it saves that a node has received less.
 	savingFetched sync.RWMutex
+
+	unsaved map[string]time.Time // since when nodes are silent, by ID; see UnsavedSilences
 }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }

@@ -8,15 +8,14 @@ import (
 	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/prereq"
+	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/lb/health"
-	"iwx/lib/mail"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/site"
 	"iwx/lib/site/weblog"
 	"iwx/lib/sys/host"
-	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
 
@@ -64,23 +63,16 @@ type Status struct {
 	Mounts  []converge.MountHealth `json:"mounts,omitempty"`  // of the shared storage
 	Leaving *LeaveProgress         `json:"leaving,omitempty"` // nil unless it is leaving
 	Sites   *site.Report           `json:"sites,omitempty"`
-	Panics  *panics.Count          `json:"panics,omitempty"` // caught by its daemon; nil for none
 
 	MountsEpoch uint64 `json:"mounts_epoch,omitempty"` // the manager's epoch when Mounts was checked
 
 	Mirror *MirrorStatus `json:"mirror,omitempty"` // nil unless it is the standby
-	Full   []string      `json:"full,omitempty"`   // where its disks are mounted that are nearly full
 
-	Failover   *failover.Report `json:"failover,omitempty"`
-	Reboot     *RebootStatus    `json:"reboot,omitempty"`
-	LateMail   mail.Late        `json:"late_mail,omitzero"`
-	HeldMail   mail.Held        `json:"held_mail,omitzero"`
-	MailLimits []mail.Load      `json:"mail_limits,omitempty"` // those that its mail servers have nearly reached
-	OpenProxy  bool             `json:"open_proxy,omitempty"`  // see mailserver.ProxyIsOpen
-	SilentWeb  site.SilentWeb   `json:"silent_web,omitzero"`   // its web server, while that does not answer
+	Failover *failover.Report `json:"failover,omitempty"`
+	Reboot   *RebootStatus    `json:"reboot,omitempty"`
 
-	Services    []FailedService   `json:"services,omitempty"`     // those that it relies on and that are down
-	BlockFaults []site.BlockFault `json:"block_faults,omitempty"` // its virtual hosts that the balancer's visitors cannot reach
+	// Conditions has the node's board. Whatever only has to be shown or announced belongs there, not in a field of its own.
+	Conditions condition.List `json:"conditions,omitempty"`
 
 	Cache site.CacheCounts `json:"cache,omitzero"` // since its page cache started
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"iwx/lib/condition"
 	"iwx/lib/converge"
 )
 
@@ -79,14 +80,21 @@ func (m *Manager) sweepSilent(ctx context.Context) error {
 		p.silent = p.silent || gone
 		p.mu.Unlock()
 		if gone {
-			m.Log.Warn("a node is unreachable", "node", n.Name, "since", since)
+			if _, isLogged := m.unsaved[n.ID]; !isLogged {
+				m.Log.Warn("a node is unreachable", "node", n.Name, "since", since)
+			}
 			silent[n.ID], lastSeen[n.ID] = since, last
 		}
 	}
+	m.unsaved = nil
 	if len(silent) == 0 {
 		return failed
 	}
-	err := errors.Join(failed, m.Store.SaveSilence(ctx, silent))
+	err := m.Store.SaveSilence(ctx, silent)
+	if err != nil {
+		m.unsaved = silent
+	}
+	err = errors.Join(failed, err)
 
 	// A node may have connected meanwhile. The times in the state cannot tell, since somebody may have set
 	// the clock.
@@ -108,6 +116,22 @@ func (m *Manager) sweepSilent(ctx context.Context) error {
 		}
 	}
 	return err
+}
+
+// UnsavedSilences returns the nodes that the last Sweep has found unreachable and could not record, as on a full disk. Call
+// it from the goroutine that calls Sweep.
+func (m *Manager) UnsavedSilences() (list []condition.Condition) {
+	if len(m.unsaved) == 0 {
+		return nil
+	}
+	for _, n := range m.Members() {
+		if since, isSilent := m.unsaved[n.ID]; isSilent {
+			list = append(list, condition.Condition{
+				Kind: condition.KindQueue, Node: n.Name, State: StateUnreachable, Severity: condition.Unknown, Since: since,
+			})
+		}
+	}
+	return list
 }
 
 // FormerAddress returns the address to which the shares stay exported when the address of

@@ -30,20 +30,33 @@ func (s Severity) String() string { return [...]string{"ok", "warning", "unknown
 // MarshalText implements encoding.TextMarshaler.
 func (s Severity) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
+// UnmarshalText implements encoding.TextUnmarshaler. A word that only another version of iwx knows becomes Unknown.
+func (s *Severity) UnmarshalText(text []byte) error {
+	*s = Unknown
+	for _, known := range []Severity{OK, Warning, Failed} {
+		if known.String() == string(text) {
+			*s = known
+		}
+	}
+	return nil
+}
+
 // Condition is the state of one thing that a server has. All status pages show conditions,
 // with the same words and the same next command.
 type Condition struct {
-	Kind      string    `json:"kind"`     // one of the constants in kinds.go
-	Item      string    `json:"item"`     // which one of the kind: "/srv/iwx"; "" if there is only one
-	Node      string    `json:"node"`     // whose it is; "" for this server
-	State     string    `json:"state"`    // "ok", or a word of its kind: "halted"
-	Severity  Severity  `json:"severity"` // how much it needs attention
-	Since     time.Time `json:"since"`    // zero: unknown
-	Detail    string    `json:"detail"`   // one line, may be ""
-	Hint      string    `json:"hint"`     // the next command, a line each; HintFor replaces {node}, {nodes} and {list}
-	Headline  string    `json:"-"`        // optional: the cause for an alert's subject, such as "MariaDB on web1 cannot start"
-	Temporary bool      `json:"-"`        // OK for the moment: "replaying", "paused"
-	Advice    bool      `json:"-"`        // OK, but worth a note in iwx-cluster-setup status
+	Kind     string    `json:"kind"`     // one of the constants in kinds.go
+	Item     string    `json:"item"`     // which one of the kind: "/srv/iwx"; "" if there is only one
+	Node     string    `json:"node"`     // whose it is; "" for this server
+	State    string    `json:"state"`    // "ok", or a word of its kind: "halted"
+	Severity Severity  `json:"severity"` // how much it needs attention
+	Since    time.Time `json:"since"`    // zero: unknown
+	Detail   string    `json:"detail"`   // one line, may be ""
+	Hint     string    `json:"hint"`     // the next command, a line each; HintFor replaces {node}, {nodes} and {list}
+
+	// Only a List has these in its JSON.
+	Headline  string `json:"headline,omitempty"`  // optional: the cause for an alert's subject, such as "MariaDB on web1 cannot start"
+	Temporary bool   `json:"temporary,omitempty"` // OK for the moment: "replaying", "paused"
+	Advice    bool   `json:"advice,omitempty"`    // OK, but worth a note in iwx-cluster-setup status
 }
 
 // MarshalJSON writes the time in UTC, and the hint with the name of the node if the
@@ -54,7 +67,8 @@ func (c Condition) MarshalJSON() ([]byte, error) {
 		fields
 		Since string `json:"since"`
 	}{fields(c), human.Timestamp(c.Since)}
-	if f.Hint = ""; c.Severity != OK {
+	f.Hint, f.Headline, f.Temporary, f.Advice = "", "", false, false
+	if c.Severity != OK {
 		f.Hint = c.HintFor([]string{c.Node})
 	}
 	return json.Marshal(f)

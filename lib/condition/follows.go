@@ -44,6 +44,7 @@ var (
 	FailedSelfTest  = Pattern{Kind: KindSelfTest, States: []string{"failed"}}
 	FailedSelfTests = Pattern{Kind: KindSelfTest, States: []string{"failed on all servers"}}
 	WebPool         = Pattern{Kind: KindPool, Items: []string{"http", "https"}}
+	FailedPoolCheck = Pattern{Kind: KindPool, States: []string{"failed on all servers"}}
 	EmptyWebPool    = Pattern{Kind: KindPool, States: []string{"failed"}, Items: WebPool.Items}
 
 	// The item of an external database server is its name. The manager's MariaDB has none.
@@ -63,6 +64,8 @@ var (
 	loginPool   = Pattern{Kind: KindPool, Items: []string{"imap", "imaps", "pop3", "pop3s", "4190", "submission", "submissions"}}
 	lateMail    = Pattern{Kind: KindLateMail}
 	anySelfTest = Pattern{Kind: KindSelfTest}
+	anyDuty     = Pattern{Kind: KindDuty}
+	anyCheck    = Pattern{Kind: KindCheck}
 )
 
 // causes lists what each cause leads to, on its own server and on any server. It must have no cycle.
@@ -71,10 +74,14 @@ var causes = []struct {
 	here, anywhere []Pattern
 }{
 	{cause: FailedManager, anywhere: []Pattern{{Kind: KindFailover}, selfTest(PartShare, PartDatabase)}},
-	{cause: FullDisk, here: []Pattern{UnwritableMariaDB, {Kind: KindDiskUsage}}},
+	{cause: FullDisk, here: []Pattern{UnwritableMariaDB, {Kind: KindDiskUsage}, anyDuty, anyCheck}},
+	{cause: Pattern{Kind: KindState}, here: []Pattern{{Kind: KindBackup}, anyDuty, anyCheck}},
 	{cause: UnwritableMariaDB, here: []Pattern{service("mariadb")}, anywhere: []Pattern{{Kind: KindFailover}, {Kind: KindReplica}}},
-	{cause: UnwritableDatabase, anywhere: []Pattern{selfTest(PartDatabase)}},
-	{cause: StoppedNFS, here: []Pattern{service("nfs-server")}, anywhere: []Pattern{BrokenMount, selfTest(PartShare)}},
+	{cause: UnwritableDatabase, anywhere: []Pattern{selfTest(PartDatabase), FailedPoolCheck}},
+	{cause: UnwritableDatabase, here: []Pattern{duty("database accounts", "query limit", "primary", "health")}},
+	{cause: Pattern{Kind: KindReplica}, here: []Pattern{duty("replica", "relay logs")}},
+	{cause: FailedSelfTests, anywhere: []Pattern{FailedPoolCheck}},
+	{cause: StoppedNFS, here: []Pattern{service("nfs-server")}, anywhere: []Pattern{BrokenMount, selfTest(PartShare), FailedPoolCheck}},
 	{
 		cause:    BrokenMount,
 		here:     []Pattern{selfTest(PartShare), {Kind: KindPool}, {Kind: KindSites}, profile("mount")},
@@ -109,6 +116,8 @@ var causes = []struct {
 }
 
 func service(names ...string) Pattern { return Pattern{Kind: KindService, Items: names} }
+
+func duty(names ...string) Pattern { return Pattern{Kind: KindDuty, Items: names} }
 
 func profile(kinds ...string) Pattern { return Pattern{Kind: KindProfile, Items: kinds} }
 

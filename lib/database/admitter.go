@@ -33,7 +33,7 @@ func (a *Admitter) Run(ctx context.Context) error {
 		changed, all := a.Rules.Changed(), addresses()
 		waiting := slices.DeleteFunc(slices.Clone(all), func(addr string) bool { return slices.Contains(admitted, addr) })
 		if due || len(waiting) > 0 {
-			err := daemon.Try(ctx, a.Log, "cannot create the database accounts for new nodes", func(ctx context.Context) error {
+			err := daemon.Round(ctx, a.Log, "cannot create the database accounts for new nodes", func(ctx context.Context) error {
 				if err := cmp.Or(atomicfile.Write(a.Server.NoDatabase, []byte(strings.Join(waiting, " ")), 0o600), AdmitServers(ctx, a.Server.Latest())); err != nil {
 					return err
 				}

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/statebackup"
+	"iwx/lib/condition/board"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
@@ -29,6 +30,7 @@ type Server struct {
 	Config   conf.Config
 	Store    *state.Store
 	Identity *cluster.Identity
+	Board    *board.Board // nil outside iwx-queued; see Conditions
 
 	latest *atomic.Pointer[conf.Config] // shared by all copies; nil outside a daemon
 }

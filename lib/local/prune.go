@@ -24,13 +24,13 @@ func (p *Pruner) Prune(ctx context.Context) error {
 	if err == nil && n > 0 {
 		p.Log.Info("removed old history", "attempts", n)
 	}
-	daemon.Try(ctx, p.Log, "cannot remove the contents of old entries", func(ctx context.Context) error {
+	daemon.Round(ctx, p.Log, "cannot remove the contents of old entries", func(ctx context.Context) error {
 		n, err := p.Server.Store.Forget(ctx, now.Sub(before), now)
 		if err == nil && n > 0 {
 			p.Log.Info("removed the contents of old entries", "entries", n)
 		}
 		return err
 	})
-	daemon.Try(ctx, p.Log, "cannot aggregate old traffic counts", func(ctx context.Context) error { return p.Server.Store.PruneTraffic(ctx, now) })
+	daemon.Round(ctx, p.Log, "cannot aggregate old traffic counts", func(ctx context.Context) error { return p.Server.Store.PruneTraffic(ctx, now) })
 	return err
 }

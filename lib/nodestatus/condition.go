@@ -20,25 +20,26 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
-	"iwx/lib/sys/panics"
 	"iwx/lib/sys/suite"
 	"iwx/lib/sys/wait"
 )
 
 // Conditions returns the conditions of a node, that of its queue first. For an unreachable node
-// that is the only one. On the node itself, one is about the contact with the manager.
+// that is the only one. On the node itself, one is about the contact with the manager. With an error, it returns those that
+// it has found until then.
 func Conditions(ctx context.Context, server *local.Server, n *cluster.Node) ([]condition.Condition, error) {
 	list := []condition.Condition{QueueAtEntry(ctx, server.Store, n)}
 	if !n.Membership.InCluster() || list[0].State == cluster.StateUnreachable {
 		return list, nil
 	}
+	list = append(list, otherConditions(n, server.Now())...)
 	if n.Paused && list[0].State == cluster.StatePaused {
 		if err := describePause(ctx, server, n, &list[0]); err != nil {
-			return nil, err
+			return list, err
 		}
 	}
-	list = append(list, otherConditions(n, server.Now())...)
 	if server.IsManager() {
+		list = append(list, Reported(n)...)
 		if !n.Certificate.Expires.IsZero() {
 			list = append(list, certificateCondition(n.Name, false, n.Certificate.Expires, server.Now()))
 		}
@@ -50,7 +51,7 @@ func Conditions(ctx context.Context, server *local.Server, n *cluster.Node) ([]c
 	list = append(list, localConditions(ctx, server)...)
 	contact, err := server.Store.Contact(ctx)
 	if err != nil {
-		return nil, err
+		return list, err
 	}
 	manager := condition.Condition{Kind: condition.KindManager, Node: n.Name, State: "answers", Since: contact.SilentAt, Detail: contact.Error, Hint: contact.Hint}
 	switch {
@@ -90,8 +91,7 @@ func describePause(ctx context.Context, server *local.Server, n *cluster.Node, c
 	})
 }
 
-// otherConditions returns the conditions in the status of a node, except that of its queue: address,
-// journal, profile, storage, sites, panics, mirror, replica and disks.
+// otherConditions returns the conditions that follow from the fields of a node's status, except that of its queue.
 func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition) {
 	if n.AddressMismatch {
 		list = append(list, condition.Condition{
@@ -109,9 +109,6 @@ func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition
 	}
 	list = slices.Concat(list, profileConditions(n.Profile()), Storage(n.Status.Mounts), Sites(n.Status.Sites, true))
 	noteProgress(n, list)
-	if n.Status.Panics != nil {
-		list = append(list, panicCondition(*n.Status.Panics, now))
-	}
 	if n.Status.Mirror != nil {
 		list = append(list, Standby(n.Status.Mirror, now)...)
 	}
@@ -122,13 +119,6 @@ func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition
 			Detail: fmt.Sprintf("it has version %s, but this manager works only with %s and later", n.Status.Version, suite.Oldest),
 			Hint:   "install this version of iwx on {nodes}",
 		})
-	}
-	list = slices.Concat(list, MailLimits(n.Status.MailLimits), LateMail(n.Status.LateMail), HeldMail("", n.Status.HeldMail, now))
-	list = slices.Concat(list, OpenProxy(n.Status.OpenProxy), webConditions(n.Status.SilentWeb), blockConditions(n.Status.BlockFaults))
-	list = append(list, serviceConditions(n.Status.Services)...)
-	for _, path := range n.Status.Full {
-		list = append(list, condition.Condition{Kind: condition.KindDisk, Item: path, State: "nearly full", Severity: condition.Warning,
-			Hint: "free up space or inodes on {node}: df -h " + path + "; df -i " + path})
 	}
 	for i := range list {
 		list[i].Node = n.Name
@@ -340,8 +330,7 @@ func betweenRuns(n cluster.Node) condition.Condition {
 	return c
 }
 
-// localConditions returns the conditions in this server's files: its certificate, the panics that its
-// daemons have caught, and pending reloads.
+// localConditions returns the conditions in this server's files: its certificate, its board, and pending reloads.
 func localConditions(ctx context.Context, server *local.Server) (list []condition.Condition) {
 	unknown := func(kind string, err error, hint string) {
 		detail := strings.ReplaceAll(fault.Message(err), "\n", "; ") // joined errors have a line each
@@ -357,13 +346,7 @@ func localConditions(ctx context.Context, server *local.Server) (list []conditio
 		}
 		list = append(list, own)
 	}
-	counts, err := panics.Read(server.Panics)
-	if err != nil {
-		unknown(condition.KindPanics, err, "remove it: rm "+server.Panics+"/*.json")
-	}
-	for _, n := range counts {
-		list = append(list, panicCondition(n, server.Now()))
-	}
+	list = append(list, ofOwnBoard(server)...)
 	reloads, err := server.Store.Reloads(ctx)
 	if err != nil {
 		unknown(condition.KindReload, err, fault.HintOf(err))
@@ -453,7 +436,7 @@ func Storage(mounts []converge.MountHealth) (list []condition.Condition) {
 	return list
 }
 
-// Sites returns a condition for each fault or warning in the report about a server's sites, or a single
+// Sites returns a condition for each fault in the report about a server's sites, or a single
 // "ok". It returns none if the server has no sites, or r is nil because it has not checked them. onManager
 // says that the reader is on the manager, where the command in the hints runs.
 func Sites(r *site.Report, onManager bool) (list []condition.Condition) {
@@ -484,15 +467,6 @@ func Sites(r *site.Report, onManager bool) (list []condition.Condition) {
 	if r.More > 0 {
 		addDrift(site.Drift{Description: fmt.Sprintf("and %d more", r.More)})
 	}
-	warn := func(state, hint string, about []site.Drift) {
-		for _, f := range about {
-			list = append(list, condition.Condition{Kind: condition.KindSites, Item: f.Domain, State: state, Severity: condition.Warning, Detail: f.Description, Hint: hint})
-		}
-	}
-	warn("overloaded", "check what the site is waiting for, such as its database; to allow more concurrent requests: iwx-site edit DOMAIN --php-set pm.max_children=N", r.Busy)
-	warn("overloaded", "each open request or WebSocket takes one of the site's Apache threads; see LIMITS in iwx-programs(7)", r.Crowded)
-	warn("limited", "iwx-site top shows what sites use; to raise a limit: iwx-site edit DOMAIN --memory SIZE, --cpu N% or --tasks N", r.Limited)
-	warn("failing", "iwx-site log DOMAIN has the messages", r.Failing)
 	switch {
 	case r.Error != "":
 		list = append(list, condition.Condition{Kind: condition.KindSites, State: "unknown", Severity: condition.Unknown, Detail: r.Error, Hint: "iwx-site check --node {node}"})
@@ -500,20 +474,4 @@ func Sites(r *site.Report, onManager bool) (list []condition.Condition) {
 		list = append(list, condition.Condition{Kind: condition.KindSites, State: "ok"})
 	}
 	return list
-}
-
-// panicNews is the time for which a panic needs attention, so that an administrator who checks daily sees it.
-const panicNews = 24 * time.Hour
-
-// panicCondition returns the condition of a daemon that has caught panics. It is a warning until the last
-// panic is older than panicNews.
-func panicCondition(n panics.Count, now time.Time) condition.Condition {
-	c := condition.Condition{
-		Kind: condition.KindPanics, Item: n.Daemon, State: "caught", Detail: fmt.Sprintf("%s, %s ago", n, human.Age(wait.Since(n.Last, now))),
-		Hint: fmt.Sprintf("find the stack trace and report it as a bug: journalctl -u %s -g 'a panic was caught'", n.Daemon),
-	}
-	if n.Panics > 0 && wait.Since(n.Last, now) < panicNews {
-		c.Severity = condition.Warning
-	}
-	return c
 }

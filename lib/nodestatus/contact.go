@@ -16,6 +16,7 @@ const nextRunWithin = 16 * time.Minute
 // node has not fetched; and AddressMismatch, if it connects from another address than its own. last is the
 // number of the last record in the log.
 func SetContacts(ctx context.Context, server *local.Server, nodes []cluster.Node, last uint64) error {
+	addUnsavedSilences(server, nodes)
 	daemonBegan := server.DaemonBegan()
 	servedSince := daemonBegan // since when this manager serves this log
 	epochBegan, err := server.Store.EpochBegan(ctx)

@@ -34,7 +34,7 @@ type Row struct {
 }
 
 // Collect returns a row of the status page for each member of the cluster, sorted by name. On a node, the
-// only row is that node.
+// only row is that node. With an error, it still returns what it has found.
 func Collect(ctx context.Context, server *local.Server) ([]Row, error) {
 	nodes, last, err := Load(ctx, server, server.Store.StatusesWithLeaving)
 	rows := make([]Row, len(nodes))
@@ -51,20 +51,35 @@ func Collect(ctx context.Context, server *local.Server) ([]Row, error) {
 		} else if err == nil {
 			rows[i].Lag, err = server.Store.CountBetween(ctx, n.Status.Done, rows[i].Last)
 		}
-		if err == nil {
-			rows[i].Conditions, err = Conditions(ctx, server, n)
-		}
+		var failure error
+		rows[i].Conditions, failure = Conditions(ctx, server, n)
+		err = cmp.Or(err, failure)
 	}
 	return rows, err
 }
 
-// OfManager returns the conditions that this manager has in common with its nodes. It has no queue to replay.
+// OfManager returns the conditions that this manager has in common with its nodes. It has no queue to replay. With an error,
+// it still returns those of its files.
 func OfManager(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
 	n := &cluster.Node{Name: server.Identity.Name, Membership: cluster.Member}
 	if err := ownStatus(ctx, server, n); err != nil {
-		return nil, err
+		return localConditions(ctx, server), err
 	}
-	return append(otherConditions(n, server.Now()), localConditions(ctx, server)...), nil
+	return slices.Concat(otherConditions(n, server.Now()), fullShares(ctx, n), localConditions(ctx, server)), nil
+}
+
+// fullShares reports the space of external storage, once for all servers. Nothing else is mounted on a manager.
+func fullShares(ctx context.Context, manager *cluster.Node) (list []condition.Condition) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	for _, m := range manager.Status.Mounts {
+		if m.State == converge.MountOK && storage.NearlyFull(ctx, m.Path) {
+			full := NearlyFull(m.Path)
+			full.Node = manager.Name
+			list = append(list, full)
+		}
+	}
+	return list
 }
 
 // ownStatus sets the status of this server's profile and mounts.
@@ -74,17 +89,7 @@ func ownStatus(ctx context.Context, server *local.Server, n *cluster.Node) error
 		return err
 	}
 	status := kept.Latest()
-	n.Status.Profile, n.Status.Mounts, n.Status.Full = &status, desired.Health(ctx, kept.Desired.Document, server.Now), server.FullDisks()
-	n.Status.SilentWeb, n.Status.BlockFaults = SilentWeb(server.Paths), BlockFaults(server.Paths)
-	n.Status.Services = FailedServices(server)
-	// Only external storage is mounted on the manager, which reports its space once for all servers.
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	for _, m := range n.Status.Mounts {
-		if server.IsManager() && m.State == converge.MountOK && storage.NearlyFull(ctx, m.Path) {
-			n.Status.Full = append(n.Status.Full, m.Path)
-		}
-	}
+	n.Status.Profile, n.Status.Mounts = &status, desired.Health(ctx, kept.Desired.Document, server.Now)
 	return nil
 }
 
@@ -105,18 +110,15 @@ func Load(ctx context.Context, server *local.Server, read func(context.Context) 
 		return nil, 0, err
 	}
 	nodes, err := read(ctx)
-	if err == nil {
-		err = SetDesired(ctx, server, nodes)
+	if err != nil {
+		return nil, 0, err
 	}
-	if err == nil {
-		err = SetBaselines(ctx, server, nodes)
-	}
+	desiredErr := SetDesired(ctx, server, nodes)
+	baselinesErr := SetBaselines(ctx, server, nodes)
 	addReasons(nodes, server.Now())
 	markCurrent(nodes, last)
-	if err == nil {
-		err = SetContacts(ctx, server, nodes, last)
-	}
-	return nodes, last, err
+	contactsErr := SetContacts(ctx, server, nodes, last)
+	return nodes, last, cmp.Or(desiredErr, baselinesErr, contactsErr)
 }
 
 // markCurrent shows nodes that have nothing to replay as current. A daemon that has just started reports "replaying",

@@ -18,7 +18,6 @@ import (
 	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/mail/mailnode"
 	"iwx/lib/ops/node/maintenance"
-	"iwx/lib/ops/services"
 	"iwx/lib/ops/sites/disk"
 	"iwx/lib/ops/sites/sitehost"
 	"iwx/lib/ops/sites/upkeep"
@@ -27,7 +26,6 @@ import (
 	"iwx/lib/site/selftest"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/reserve"
-	"iwx/lib/sys/systemd"
 )
 
 // This file lists what the daemon runs, and when; needs.go defines the conditions. The duties are started in this order,
@@ -41,16 +39,24 @@ func duty(name string, run func(context.Context) error) daemon.Member {
 
 // when is a duty that starts when it is needed, and again if it has returned; see daemon.Gate.Run.
 func (d *daemonBase) when(name string, needed daemon.Need, run func(context.Context) error) daemon.Member {
-	return duty(name, func(ctx context.Context) error { return d.gate.Run(ctx, needed, run) })
+	return duty(name, func(ctx context.Context) error { return d.gate.Run(ctx, needed, d.untilStopped(name, run)) })
+}
+
+// untilStopped returns a function that calls run, and then forgets the duty's failures, since nothing would end them.
+func (d *daemonBase) untilStopped(name string, run func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		defer d.Board.Stopped(name)
+		return run(ctx)
+	}
 }
 
 // while is a duty that starts when it is needed, and is stopped when it no longer is.
 func (d *daemonBase) while(name string, needed daemon.Need, run func(context.Context) error) daemon.Member {
-	return duty(name, func(ctx context.Context) error { return d.gate.While(ctx, needed, run) })
+	return duty(name, func(ctx context.Context) error { return d.gate.While(ctx, needed, d.untilStopped(name, run)) })
 }
 
-// periodic calls do after each pause while it is needed; see daemon.Gate.Repeat. An error or a panic is only logged, under
-// the message failure.
+// periodic calls do after each pause while it is needed; see daemon.Gate.Repeat. An error or a panic is logged under the
+// message failure, and becomes a condition if it keeps happening.
 func (d *daemonBase) periodic(name string, needed daemon.Need, pause daemon.Pause, do func(context.Context) error, failure string) daemon.Member {
 	return duty(name, func(ctx context.Context) error { return d.gate.Repeat(ctx, d.log, failure, needed, pause, do) })
 }
@@ -58,29 +64,15 @@ func (d *daemonBase) periodic(name string, needed daemon.Need, pause daemon.Paus
 // eachSecond is the usual pause of a check that has no event.
 var eachSecond = daemon.Every(time.Second).OnError(time.Minute)
 
-// watchWeb returns the duty that notices a web server that has stopped answering. changed may be nil.
-func (d *daemonBase) watchWeb(changed func()) daemon.Member {
-	web := &upkeep.WebWatcher{Server: d.Server, Log: d.log, Changed: changed}
-	return d.periodic("web server", d.hasSites, eachSecond, web.Check, "cannot check the web server")
-}
-
-// watchBlocks returns the duty that finds the virtual hosts that the balancer's visitors cannot reach. changed may be nil.
-func (d *daemonBase) watchBlocks(arrivals func() []netip.AddrPort, changed func()) daemon.Member {
-	blocks := &upkeep.BlockWatcher{Server: d.Server, Log: d.log, Arrivals: arrivals, Changed: changed}
-	isBalanced := func() bool { return len(arrivals()) > 0 }
-	return d.periodic("virtual hosts", isBalanced, eachSecond, blocks.Check, "cannot check the virtual hosts")
-}
-
-// watchServices returns the duty that notices the services that are down. switching and changed may be nil.
-func (d *daemonBase) watchServices(switching func() bool, changed func()) daemon.Member {
-	if !d.HasSystemd() {
-		return duty("services", func(ctx context.Context) error { <-ctx.Done(); return nil })
+// recorded has the board record the rounds of the duties, so that one that keeps failing becomes a condition.
+func (d *daemonBase) recorded(duties []daemon.Member) (list []daemon.Member) {
+	for _, member := range duties {
+		record := func(failure string, run func() error) error { return d.Board.Round(member.Name, failure, run) }
+		list = append(list, duty(member.Name, func(ctx context.Context) error {
+			return member.Run(daemon.WithRecorder(ctx, record))
+		}))
 	}
-	watcher := &services.Watcher{
-		Server: d.Server, Log: d.log, Profile: d.keeper, Switching: switching, Changed: changed,
-		Look: systemd.Look, LastError: systemd.LastError,
-	}
-	return d.periodic("services", always, daemon.Pause(watcher.Pause).OnError(time.Minute), watcher.Check, "cannot check the services")
+	return list
 }
 
 // duties returns what the manager runs.
@@ -125,7 +117,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 		duty("site cleanup", m.renewer.Tidy),
 		m.periodic("homes", m.hasSites, daemon.About(time.Hour).OnError(time.Minute), closeHomes, "cannot restrict the users' directories"),
 		m.periodic("SQLite", m.hasSites, daemon.About(time.Hour), findWAL, "cannot search the sites for SQLite databases"),
-		m.periodic("SSH keys", always, daemon.About(24*time.Hour), findKeys, "cannot search the homes for SSH keys"),
+		m.periodic("SSH keys", always, daemon.About(24*time.Hour).OnError(time.Hour), findKeys, "cannot search the homes for SSH keys"),
 		m.periodic("traffic", always, daemon.About(trafficEvery), m.traffic.Count, "cannot count site requests"),
 		duty("disk usage", (&disk.Meter{Server: s, Log: log, Promoting: handover.Promoting}).Run),
 		m.when("changes", m.hasStandby, m.shares.Watch),
@@ -138,13 +130,10 @@ func (m *managerDaemon) duties() []daemon.Member {
 		duty("shutdown", (&handover.Announcer{Sandboxed: s.Sandboxed(), Log: log, Keeper: m.keeper}).Run),
 		duty("alerts", status.ManagerAlerter(s, log, m.rules.Members, switching).Run),
 		m.periodic("self-test", m.hasSelfTest, daemon.Every(selftest.Every), m.selfTest.Check, "cannot run the self-test"),
-		m.watchServices(switching, nil),
-		m.watchWeb(nil),
-		m.watchBlocks(m.arrivals, nil),
 		m.periodic("self-test page", m.hasSelfTestPage, daemon.Every(time.Second), page.Update, "cannot set up the self-test"),
 		m.periodic("stopped balancer", m.isBalancerStopped, daemon.Every(5*time.Second), stopped.Follow, "cannot update HAProxy"),
 		m.when("readiness", m.hasEndpoint, readiness.Run),
-	}, m.commonDuties()...)
+	}, m.commonDuties(m.watchers())...)
 }
 
 // trafficEvery is how often a server counts the requests for its sites.
@@ -160,9 +149,6 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		duty("report", n.reporter.Run),
 		duty("mounts", n.mounts.Run),
 		n.periodic("self-test", n.hasSelfTest, daemon.Every(selftest.Every), n.selfTest.Check, "cannot run the self-test"),
-		n.watchServices(nil, n.replayer.WakeReporter),
-		n.watchWeb(n.replayer.WakeReporter),
-		n.watchBlocks(n.arrivals, n.replayer.WakeReporter),
 		duty("pulse", n.pulse.Run),
 		duty("sites", n.sites.Run),
 		n.when("readiness", n.hasEndpoint, readiness.Run),
@@ -171,7 +157,6 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		duty("jobs", n.jobs.Run),
 		duty("channel", n.serveChannel),
 		n.while("mail guard", n.hasMail, (&mailnode.Guard{Server: s, Log: log, Creds: n.certificate.Creds}).Run),
-		duty("mail limits", n.mailLoad.Run),
 		duty("traffic", func(ctx context.Context) error {
 			if n.replayer.WaitLoaded(ctx) != nil { // The counter needs the epoch.
 				return nil
@@ -190,11 +175,11 @@ func (n *nodeDaemon) duties() []daemon.Member {
 
 		duty("alerts", n.sentry.Alerter().Run),
 		duty("leave", n.departure.Run),
-	}, n.commonDuties()...)
+	}, n.commonDuties(n.watchers())...)
 }
 
-// commonDuties returns what every server runs.
-func (d *daemonBase) commonDuties() []daemon.Member {
+// commonDuties returns what every server runs, including a duty for each of its watchers.
+func (d *daemonBase) commonDuties(watchers []watcher) []daemon.Member {
 	s, log := d.Server, d.log
 	units, pipes := &upkeep.UnitWatcher{Server: s}, &upkeep.PipeWatcher{Root: s.Root, Now: s.Now, Log: log}
 	convert := &conversions.Runner{Server: s, Log: log}
@@ -213,6 +198,10 @@ func (d *daemonBase) commonDuties() []daemon.Member {
 		d.while("purges", d.hasSites, d.purges.Listen),
 		d.periodic("pipes", d.hasSites, daemon.Every(time.Second), pipes.Check, "cannot unblock web server workers"),
 		d.periodic("packages", always, daemon.Every(5*time.Second), (&maintenance.Watcher{Paths: s.Paths}).Check, "cannot check for replaced code"),
+		d.periodic("board", always, daemon.Every(daemon.SafetyNet).OnError(time.Minute), s.Board.Review, "cannot save the conditions"),
+	}
+	for _, w := range watchers {
+		list = append(list, d.periodic(w.name, w.needed, w.pause, s.Board.Watcher(w.name, w.find), w.failure()))
 	}
 	if s.Sandboxed() {
 		return list

@@ -197,7 +197,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 	}
 	_ = daemon.Try(ctx, m.log, "cannot build the manager's own profile", m.profiles.UpdateOwn) // the next poll tries again
 	daemon.Ready()
-	return daemon.Run(m.ctx, m.log, m.duties()...)
+	return daemon.Run(m.ctx, m.log, m.recorded(m.duties())...)
 }
 
 // watch is the manager's main loop. When a tool pokes the daemon, or a poll finds that the state has changed,
@@ -226,7 +226,8 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-sweep.C:
-			_ = daemon.Try(ctx, m.log, "cannot record which nodes are not responding", m.rules.Sweep)
+			_ = daemon.Round(ctx, m.log, "cannot record which nodes are not responding", m.rules.Sweep)
+			m.Board.Set("silent nodes", m.rules.UnsavedSilences())
 			sweep.Reset(wait.Beat(sweepEvery))
 			continue
 		case <-m.waker.C:
@@ -240,7 +241,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 			continue
 		}
 		began := m.ctx.Now()
-		err := daemon.Try(ctx, m.log, "cannot read the state", func(ctx context.Context) error {
+		err := daemon.Round(ctx, m.log, "cannot read the state", func(ctx context.Context) error {
 			current := int64(0) // unknown: the next poll reads the state again
 			if !poked {
 				var err error
@@ -248,7 +249,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 					return err
 				}
 			}
-			_ = daemon.Try(ctx, m.log, "cannot record the state in the log", recorder.Record) // before the nodes get the new entries
+			_ = daemon.Round(ctx, m.log, "cannot record the state in the log", recorder.Record) // before the nodes get the new entries
 			if err := m.rules.Refresh(ctx); err != nil {
 				return err
 			}
@@ -256,7 +257,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 			return nil
 		})
 		if err == nil && pending {
-			err = daemon.Try(ctx, m.log, "cannot apply a state change", m.applyChange)
+			err = daemon.Round(ctx, m.log, "cannot apply a state change", m.applyChange)
 			pending = err != nil
 		}
 		if errors.Is(err, cluster.ErrWentBack) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"runtime"
-	"slices"
 	"time"
 
 	"iwx/lib/cli"
@@ -15,14 +14,13 @@ import (
 	"iwx/lib/cluster/channel"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/replay"
+	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/lb/pulse"
 	"iwx/lib/mail/mailserver"
-	"iwx/lib/nodestatus"
 	"iwx/lib/nodestatus/logs"
 	"iwx/lib/ops/balancer"
-	"iwx/lib/ops/mail/mailnode"
 	"iwx/lib/ops/node/maintenance"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/sites/drift"
@@ -55,7 +53,6 @@ type nodeDaemon struct {
 	jobs      *upkeep.CronJobs
 	link      *channel.Link
 	traffic   *logs.TrafficCounter
-	mailLoad  *mailnode.LoadWatcher
 	copier    *mirror.Copier
 	sentry    *sentry.Sentry
 }
@@ -116,7 +113,7 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 	}}
 	n.departure = &setup.Departure{Server: s, Log: log, Client: n.client, Keeper: d.keeper, Replayer: n.replayer, Reporter: n.reporter,
 		CountRequests: n.traffic.Count, Ordered: make(chan struct{})}
-	n.mailLoad = &mailnode.LoadWatcher{Server: s, Changed: changed}
+	s.Board.Changed = changed
 	n.copier = &mirror.Copier{Server: s, Log: log, Client: n.client, Keeper: d.keeper, Replayer: n.replayer}
 	n.sentry = (&sentry.Sentry{Server: s, Log: log, Keeper: d.keeper, Changed: changed}).Init()
 	n.reporter.Extend = n.extend
@@ -144,14 +141,8 @@ func (n *nodeDaemon) handle(orders cluster.Orders) {
 func (n *nodeDaemon) extend(s *cluster.Status) {
 	n.departure.Extend(s)
 	n.sites.Extend(s)
-	n.mailLoad.Extend(s)
-	s.Mirror, s.Full, s.Failover = n.copier.Status(), n.FullDisks(), n.sentry.Report()
-	s.Reboot, s.OpenProxy = maintenance.Report(n.Paths), mailserver.ProxyIsOpen(n.Root)
-	s.SilentWeb, s.BlockFaults = nodestatus.SilentWeb(n.Paths), nodestatus.BlockFaults(n.Paths)
-	s.Services = nodestatus.FailedServices(n.Server)
-	if count := n.panics.Count(); count.Panics > 0 {
-		s.Panics = &count
-	}
+	s.Mirror, s.Failover, s.Reboot = n.copier.Status(), n.sentry.Report(), maintenance.Report(n.Paths)
+	s.Conditions = condition.List(n.Board.Conditions()).Bounded()
 }
 
 // nodeGrace is the time that the goroutines of a node's daemon have to end. A goroutine that reads the share
@@ -166,7 +157,7 @@ func (n *nodeDaemon) serve() error {
 		"manager", n.Identity.Manager, "mode", n.runner.Mode())
 	daemon.Ready()
 	n.fetcher.Jobs = n.jobs // not with --once: a lease has to be renewed
-	err := daemon.RunWithin(n.ctx, n.log, nodeGrace, n.duties()...)
+	err := daemon.RunWithin(n.ctx, n.log, nodeGrace, n.recorded(n.duties())...)
 	if errors.Is(err, setup.ErrLeft) {
 		return n.departure.UndoSetup(n.ctx)
 	}
@@ -196,21 +187,11 @@ func (n *nodeDaemon) hasBaseline() bool { return n.replayer.Status().Done+1 >= n
 // statusEvery is the interval in which showStatus checks for changes.
 const statusEvery = 2 * time.Second
 
-// showStatus updates the line that systemctl status shows, until ctx ends. It also wakes the reporter after a
-// panic, or when the list of full disks changes. In a new epoch it has deferred mail sent, since another
-// server may be the manager.
+// showStatus updates the line that systemctl status shows, until ctx ends. In a new epoch it has deferred mail sent, since
+// another server may be the manager.
 func (n *nodeDaemon) showStatus(ctx context.Context) error {
-	shown, panicCount, epoch := "", n.panics.Count().Panics, n.replayer.Status().Epoch
-	var full []string
+	shown, epoch := "", n.replayer.Status().Epoch
 	for {
-		if now := n.FullDisks(); !slices.Equal(now, full) {
-			full = now
-			n.replayer.WakeReporter()
-		}
-		if now := n.panics.Count().Panics; now != panicCount {
-			panicCount = now
-			n.replayer.WakeReporter()
-		}
 		s := n.replayer.Status()
 		if s.Epoch != epoch {
 			epoch = s.Epoch
@@ -274,6 +255,7 @@ func (n *nodeDaemon) once(c context.Context) error {
 		return err
 	}
 	n.sites.Once(ctx)
+	n.watchOnce(ctx, n.watchers())
 	if err := n.reporter.Once(ctx); err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/condition/board"
 	"iwx/lib/converge"
 	"iwx/lib/converge/storage"
 	"iwx/lib/database"
@@ -122,6 +123,7 @@ func begin(c *cli.Context, s *local.Server) (*daemonBase, error) {
 	d := &daemonBase{Server: s, ctx: c, level: &slog.LevelVar{}}
 	d.panics = panics.NewCounter(s.Panics, daemonName, c.Now)
 	d.log = d.panics.Logger(daemon.NewLogger(c.Tool, c.LogStream(), d.level, c.Getenv))
+	s.Board = board.New(s.Paths.Conditions, c.Now, d.log)
 	d.watchdog = daemon.NewWatchdog(d.log, c.Now)
 	if err := d.configure(s.Config); err != nil {
 		return nil, err

@@ -27,17 +27,6 @@ type Report struct {
 	Reloading    bool `json:"reloading,omitempty"`
 	ReloadFailed bool `json:"reload_failed,omitempty"`
 
-	// Busy lists the sites that are as they should be, and too slow for their visitors; up to MaxDrifts.
-	Busy []Drift `json:"busy,omitempty"`
-
-	// Limited lists the sites that have recently reached a limit, and Failing those whose PHP or Apache has
-	// failed; up to MaxDrifts each.
-	Limited []Drift `json:"limited,omitempty"`
-	Failing []Drift `json:"failing,omitempty"`
-
-	// Evicting is true if the server keeps stopping sites for lack of memory.
-	Evicting bool `json:"evicting,omitempty"`
-
 	// NoOwnApache says why the server cannot run a site's own Apache, with the remedy; "" if it can.
 	NoOwnApache string `json:"no_own_apache,omitempty"`
 
@@ -46,8 +35,6 @@ type Report struct {
 
 	// NoLimits is true if the server cannot enforce the limits of sites, because it lacks systemd.
 	NoLimits bool `json:"no_limits,omitempty"`
-
-	Crowded []Drift `json:"crowded,omitempty"` // like Busy, for sites with a proxy or a web application
 
 	// Modules lists the modules of each installed web server, by the names of package
 	// webmodule. It is empty for a web server whose configuration is broken.
@@ -67,12 +54,6 @@ type MissingPrerequisite struct {
 	Status string `json:"status"` // of that check
 	Detail string `json:"detail"` // what the check found
 	Remedy string `json:"remedy"` // the command to run
-}
-
-// SilentWeb describes a web server that has stopped answering. It is zero if there is none.
-type SilentWeb struct {
-	Name string `json:"name"` // of the program and its unit
-	Why  string `json:"why"`
 }
 
 // MaxDrifts is the number of drifts that a report lists.

@@ -21,7 +21,14 @@ var ErrNotSetUp = errors.New("setup has not finished")
 
 // Identity returns this server's role, its name and its cluster.
 func (s *Store) Identity(ctx context.Context) (*cluster.Identity, error) {
-	return get(ctx, s, (*tx).identity)
+	id, err := get(ctx, s, (*tx).identity)
+	if !errors.Is(err, ErrNotSetUp) {
+		return id, err
+	}
+	if lost := s.checkNotEmptied(ctx); lost != nil {
+		return nil, lost
+	}
+	return nil, err
 }
 
 // identity returns this server's role, name and cluster. The error wraps ErrNotSetUp if there is none.

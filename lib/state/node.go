@@ -18,9 +18,9 @@ func (t *tx) nodes(where string, args ...any) ([]cluster.Node, error) {
 		return []any{
 			&n.ID, &n.Name, &n.Membership, asAddr(&n.Address), &n.MachineID, asJSON(&n.Facts), &n.Certificate.Serial, asTime(&n.Certificate.Expires), &n.Certificate.Key, &n.Rekey, &n.Start,
 			asTime(&n.JoinedAt), asTime(&n.EndedAt), &n.EndedBy, asTime(&n.LastSeen), asTime(&n.SilentSince), &n.Refused, asJSON(&n.Status), &n.Paused, &n.Retry, &n.RetrySeq,
-			asAddr(&n.SourceAddr), asAddr(&n.FormerAddr), asTime(&n.ReachableSince), asTime(&n.FactsAt), &n.Fetched, &n.Rejoined,
+			asAddr(&n.SourceAddr), asAddr(&n.FormerAddr), asTime(&n.ReachableSince), asTime(&n.FactsAt), &n.Fetched, &n.Rejoined, &n.Protocol,
 		}
-	}, `SELECT `+nodeColumns+` FROM node `+where, args...)
+	}, `SELECT `+nodeColumns+`, serves_mail FROM node `+where, args...)
 }
 
 // belongs is SQL for cluster.Membership.InCluster.

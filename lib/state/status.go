@@ -132,7 +132,9 @@ func (t *tx) statuses(where string, args ...any) ([]cluster.Node, error) {
 		return []any{
 			&n.ID, &n.Name, &n.Membership, &n.Start, asTime(&n.JoinedAt), asTime(&n.EndedAt), &n.EndedBy, asTime(&n.LastSeen), asTime(&n.SilentSince), &n.Refused, asJSON(&n.Status),
 			&n.Paused, &n.Retry, &n.RetrySeq, &n.StopSeq, &n.StopBy, asJSON(&n.Tail), asAddr(&n.Address), asAddr(&n.SourceAddr), asAddr(&n.FormerAddr), asTime(&n.ReachableSince), &n.Fetched, &n.MaybeLostFrom, asJSON(&n.WentBack),
+			&n.Protocol,
 		}
-	}, `SELECT id, name, membership, start, joined_at, ended_at, ended_by, last_seen, silent_since, refused, status, paused, retry, retry_seq, stop_seq, stop_by, tail, address, connects, former, heard_since, fetched, awaited, went_back
+	}, `SELECT id, name, membership, start, joined_at, ended_at, ended_by, last_seen, silent_since, refused, status, paused, retry, retry_seq, stop_seq, stop_by, tail, address, connects, former, heard_since, fetched, awaited, went_back,
+		serves_mail
 		FROM node WHERE `+where+` ORDER BY name`, args...)
 }

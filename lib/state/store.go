@@ -42,6 +42,7 @@ const maxReaders = 4
 // Store is an open state file. It is safe for use by many goroutines.
 type Store struct {
 	path    string
+	paths   host.Paths // only State is set unless it is the state of a server
 	pool    *sql.DB
 	writers writerQueue
 	claim   *claim
@@ -51,6 +52,7 @@ type Store struct {
 	readers chan struct{} // one for each that is reading
 	idle    idleConns
 	commits atomic.Int64 // of this process
+	suspect atomic.Bool  // see IsSuspect
 
 	checkpointed atomic.Value // the stamp of the write-ahead log at the last complete checkpoint
 
@@ -81,6 +83,9 @@ func OpenAt(ctx context.Context, paths host.Paths) (*Store, error) {
 	err := unix.Access(paths.State, unix.R_OK|unix.W_OK)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
+		if err := CheckNotLost(paths); err != nil {
+			return nil, err
+		}
 		return nil, fault.Hint(fault.New(fault.Failed, "this server is not part of a cluster: %s does not exist", paths.State),
 			"create a cluster: iwx-cluster-setup manager --quorum-ip IP\nor join one, with a token from its manager: iwx-cluster-setup node")
 	case errors.Is(err, fs.ErrPermission):
@@ -139,7 +144,7 @@ func openOnce(ctx context.Context, paths host.Paths) (_ *Store, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("state: %w", err)
 	}
-	s := &Store{path: path, names: namesOf(path), pool: pool, readers: make(chan struct{}, maxReaders), growth: map[string]int{}}
+	s := &Store{path: path, paths: paths, names: namesOf(path), pool: pool, readers: make(chan struct{}, maxReaders), growth: map[string]int{}}
 	defer func() {
 		if err != nil {
 			s.Close()
@@ -433,8 +438,7 @@ func (s *Store) explained(err error, full string) error {
 		return fault.Hint(fault.New(fault.Failed, "the disk that holds %s is full; %s", s.path, full),
 			"free up space: df %s", filepath.Dir(s.path))
 	case sqliteCorrupt, sqliteNotADB:
-		return fault.Hint(fault.New(fault.Failed, "%s is damaged: %w", s.path, err),
-			"move it aside: mv %[1]s %[1]s.damaged\nthen, if this is the manager, restore it: iwx-cluster-setup restore BACKUP\nif it is a node, run iwx-cluster-setup node with a token from iwx-node add NAME --rejoin, which lists the entries that the node will not replay", s.path)
+		return s.damaged(err)
 	case sqliteIOErr:
 		return fault.Hint(fault.New(fault.Failed, "cannot read or write %s: %w", s.path, err),
 			"check for a failing disk or an exhausted quota: dmesg | tail; df %s", filepath.Dir(s.path))

@@ -24,7 +24,7 @@ func layers() [][]string {
 		// this machine
 		{"lib/sys/testenv", "lib/sys/lists", "lib/sys/fault", "lib/sys/wait", "lib/sys/human", "lib/sys/suite", "lib/sys/atomicfile", "lib/sys/panics", "lib/sys/command", "lib/sys/input", "lib/sys/host", "lib/sys/conf", "lib/sys/sockets", "lib/sys/flock", "lib/sys/filewatch", "lib/sys/systemd", "lib/sys/daemon", "lib/sys/process", "lib/sys/packages", "lib/sys/reserve"},
 		// the face of the tools
-		{"lib/condition", "lib/cli"},
+		{"lib/condition", "lib/condition/board", "lib/cli"},
 		// the log, and running its commands
 		{"lib/queue/attempt/record", "lib/queue/attempt/shim", "lib/queue/attempt", "lib/queue", "lib/queue/baseline", "lib/queue/filelint", "lib/queue/lint", "lib/queue/install"},
 		// converging servers to their desired state

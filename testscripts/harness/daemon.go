@@ -139,7 +139,7 @@ func sendSignal(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	if sig == syscall.SIGSTOP { // not while the daemon writes its state, or others would wait for it
 		for _, name := range []string{"state.db.next", "state.db.write"} {
-			turn, err := flock.Open(filepath.Join(root, "var/lib/iwx", name))
+			turn, err := flock.Open(filepath.Join(strings.TrimSuffix(root, "/lb"), "var/lib/iwx", name))
 			ts.Check(err)
 			defer turn.Close()
 			ts.Check(flock.Lock(turn))

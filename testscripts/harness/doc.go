@@ -77,6 +77,7 @@
 //	fill NODES           fill the state of a cluster of web1 and web2, see released.go
 //	rows ROOT FILE       write the rows of a state to a file, and print the empty tables
 //	exec downgrade ROOT  take a state back to schema 29, so that the next command migrates it again
+//	exec damage-state ROOT  zero a page of a state that is seldom read; the daemon must not run
 //	kept ROOT FILE [EXCEPTIONS]  fail unless a state still has these rows
 //	columns FILE         fail unless commands begin with the columns in a file, see columns.go
 //	record-columns COMMANDS FILE  write such a file for the commands in a file

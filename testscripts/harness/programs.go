@@ -86,6 +86,7 @@ func Main(m *testing.M) {
 	commands["ask"] = ask
 	commands["resolve"] = resolve
 	commands["downgrade"] = downgrade
+	commands["damage-state"] = damageState
 	commands["late-systemd"] = lateSystemd
 	if signal.Ignored(os.Interrupt) {
 		// A shell has started this in the background, and testscript ends programs by this

@@ -294,3 +294,6 @@ func (s Store) unusable(name string, err error) error {
 	err = fault.New(fault.Failed, "%s: %w", s.path(name), err)
 	return fault.Hint(err, "if this is the manager, restore it: iwx-cluster-setup restore FILE; if it is a node, rejoin with a new token")
 }
+
+// HasCertificate reports whether this server has a certificate, whether or not that is valid.
+func (s Store) HasCertificate() bool { return atomicfile.Exists(filepath.Join(s.Dir, serverCertFile)) }

@@ -350,6 +350,7 @@ func exporter(t *testing.T) (*Exporter, *pid1) {
 	dir := t.TempDir()
 	p := &pid1{dir: t.TempDir()}
 	e := &Exporter{File: filepath.Join(dir, "exports.d", "iwx.exports"), Table: filepath.Join(dir, "etab"), Systemctl: p.systemctl}
+	e.IsEnabled = func() bool { return slices.Contains(p.calls, "enable "+ServerUnit) }
 	e.Command = func(_ context.Context, name string, args ...string) ([]byte, error) {
 		p.calls = append(p.calls, name+" "+strings.Join(args, " "))
 		text, err := atomicfile.ReadText(e.File)
@@ -418,6 +419,21 @@ func TestExportOutOfForce(t *testing.T) {
 	check(t, e, i, "export "+i.Name+" to 192.0.2.11")
 	p.state = "inactive" // an administrator has stopped it, so its table is empty
 	check(t, e, i, "")
+}
+
+// TestRunningServerIsEnabled: the nodes must not lose the share at the manager's next boot.
+func TestRunningServerIsEnabled(t *testing.T) {
+	e, p := exporter(t)
+	p.state = "active"
+	i := export(t, t.TempDir(), "192.0.2.11")
+	for range 2 {
+		if err := e.Apply(t.Context(), i); err != nil {
+			t.Fatal(err)
+		}
+		check(t, e, i, "")
+		p.calls = nil // Somebody has disabled it.
+		check(t, e, i, "start the NFS server at boot")
+	}
 }
 
 func TestExportOfNothing(t *testing.T) {

@@ -43,6 +43,7 @@ type Exporter struct {
 	Leases    string // LeasesFile but in tests
 	Command   command.Func
 	Systemctl Systemctl
+	IsEnabled func() bool // reports whether ServerUnit starts at boot
 }
 
 // Check implements converge.Applier. If an administrator has stopped the NFS server, which
@@ -64,13 +65,22 @@ func (e *Exporter) Check(ctx context.Context, item converge.Item) (change string
 	if leases, _ := atomicfile.ReadText(e.Leases); spec.Delegations && strings.TrimSpace(leases) != "1" {
 		return "let the NFS server grant delegations", nil
 	}
-	if table, err := atomicfile.ReadText(e.Table); err != nil || ParseTable(table).Serves(item.Name, spec.Clients) {
+	table, err := atomicfile.ReadText(e.Table)
+	if err != nil {
 		return "", err
+	}
+	switch {
+	case !ParseTable(table).matches(ctx, item.Name, spec):
+		change = describe(item.Name, spec.Clients)
+	case len(spec.Clients) > 0 && !e.IsEnabled():
+		change = "start the NFS server at boot"
+	default:
+		return "", nil
 	}
 	if e.Systemctl(ctx, "is-active", ServerUnit) != nil {
 		return "", ctx.Err()
 	}
-	return describe(item.Name, spec.Clients), nil
+	return change, nil
 }
 
 // spec returns the spec of the item, and checks the directory.
@@ -127,11 +137,13 @@ func (e *Exporter) Apply(ctx context.Context, item converge.Item) error {
 	if err != nil || len(spec.Clients) == 0 {
 		return err
 	}
+	if !e.IsEnabled() {
+		if err := e.Systemctl(ctx, "enable", ServerUnit); err != nil {
+			return err
+		}
+	}
 	if e.Systemctl(ctx, "is-active", ServerUnit) == nil {
 		return nil
-	}
-	if err := e.Systemctl(ctx, "enable", ServerUnit); err != nil {
-		return err
 	}
 	return e.Systemctl(ctx, "start", ServerUnit)
 }
@@ -270,31 +282,6 @@ func Exported(dir string) bool {
 	text, _ := atomicfile.ReadText(ExportsFile)
 	shares := slices.Collect(maps.Keys(parseExports(text).lines))
 	return slices.ContainsFunc(shares, func(share string) bool { return host.Within(dir, share) })
-}
-
-// ExportTable holds the clients of each exported path.
-type ExportTable map[string][]string
-
-// ParseTable reads the text of TableFile: lines with a path, a tab, and "client(options)". It
-// sorts the clients of a path.
-func ParseTable(text string) ExportTable {
-	t := ExportTable{}
-	for line := range strings.Lines(text) {
-		path, rest, found := strings.Cut(strings.TrimSpace(line), "\t")
-		client, _, _ := strings.Cut(rest, "(")
-		if found && client != "" && !strings.HasPrefix(path, "#") {
-			t[path] = append(t[path], client)
-			slices.Sort(t[path])
-		}
-	}
-	return t
-}
-
-// Serves reports whether the path is exported to the clients and nobody else.
-func (t ExportTable) Serves(path string, clients []netip.Addr) bool {
-	want := strings.Fields(joined(clients))
-	slices.Sort(want)
-	return slices.Equal(want, t[path])
 }
 
 // describe returns the change for an export, in the imperative.

@@ -93,7 +93,7 @@ func FSID(clusterID, path string) string {
 // Export is a path that a profile exports.
 type Export struct {
 	Path    string
-	Clients int // how many there are
+	Clients []netip.Addr
 }
 
 // ExportsOf returns what a profile exports, in its order.
@@ -102,7 +102,7 @@ func ExportsOf(doc converge.Document) []Export {
 	for _, item := range doc.Items {
 		var spec exportSpec
 		if item.Kind == KindExport && item.Decode(&spec) == nil {
-			list = append(list, Export{Path: item.Name, Clients: len(spec.Clients)})
+			list = append(list, Export{Path: item.Name, Clients: spec.Clients})
 		}
 	}
 	return list

@@ -2,7 +2,9 @@ package storage
 
 import (
 	"net/netip"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -93,14 +95,30 @@ func TestExports(t *testing.T) {
 }
 
 func TestTable(t *testing.T) {
-	table := ParseTable("/srv/iwx\t192.0.2.12(rw,sync,wdelay,hide)\n/srv/iwx\t192.0.2.11(rw,sync)\n/opt\t*(ro)\n\n# x\ngarbage\n")
-	if !table.Serves("/srv/iwx", addrs("192.0.2.11", "192.0.2.12")) || !table.Serves("/srv/none", nil) {
-		t.Errorf("got %v", table)
+	real := t.TempDir()
+	linked := filepath.Join(t.TempDir(), "link")
+	if err := os.Symlink(filepath.Dir(real), linked); err != nil {
+		t.Fatal(err)
 	}
-	for _, clients := range [][]netip.Addr{nil, addrs("192.0.2.11"), addrs("192.0.2.11", "192.0.2.13"), addrs("192.0.2.11", "192.0.2.12", "192.0.2.13")} {
-		if table.Serves("/srv/iwx", clients) {
-			t.Errorf("serves %v", clients)
+	share := filepath.Join(linked, filepath.Base(real))
+	table := ParseTable(strings.ReplaceAll("SHARE\t192.0.2.12(rw,fsid=ours,hide)\nSHARE\t192.0.2.11(rw,fsid=ours)\n"+
+		"SHARE\t198.51.100.7(ro)\nSHARE\tlocalhost(rw,fsid=ours)\n/opt\t192.0.2.13(ro)\n\n# x\ngarbage\n", "SHARE", real))
+	for name, c := range map[string]struct {
+		clients []netip.Addr
+		matches bool
+	}{
+		"beside a backup host": {addrs("192.0.2.11", "192.0.2.12"), true},
+		"one by its name":      {addrs("192.0.2.11", "192.0.2.12", "127.0.0.1"), true},
+		"one is missing":       {addrs("192.0.2.11", "192.0.2.12", "192.0.2.13"), false},
+		"one has left":         {addrs("192.0.2.11"), false},
+		"all have left":        {nil, false},
+	} {
+		if got := table.matches(t.Context(), share, exportSpec{Clients: c.clients, FSID: "ours"}); got != c.matches {
+			t.Errorf("%s: %t", name, got)
 		}
+	}
+	if !table.matches(t.Context(), "/srv/none", exportSpec{FSID: "ours"}) {
+		t.Error("a share without clients needs an entry")
 	}
 }
 
@@ -108,7 +126,7 @@ func FuzzParse(f *testing.F) {
 	f.Add("/srv/iwx\t192.0.2.1(rw)\n# made: /x\n/srv/a -rw 192.0.2.1\n\\0\\99")
 	f.Fuzz(func(t *testing.T, text string) {
 		for path, clients := range ParseTable(text) {
-			if len(clients) == 0 || slices.Contains(clients, "") {
+			if len(clients) == 0 || slices.ContainsFunc(clients, func(e tableEntry) bool { return e.client == "" }) {
 				t.Errorf("%q to %q", path, clients)
 			}
 		}

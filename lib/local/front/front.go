@@ -120,7 +120,7 @@ func (s *Supervisor) Close() {
 func (s *Supervisor) Follow(ctx context.Context) error {
 	for {
 		changed := s.Rules.Changed()
-		_ = daemon.Try(ctx, s.Log, "cannot update the iwx-api settings", s.Publish)
+		_ = daemon.Round(ctx, s.Log, "cannot update the iwx-api settings", s.Publish)
 		select {
 		case <-ctx.Done():
 			return nil

@@ -24,6 +24,7 @@ func storageAppliers(s *local.Server, now func() time.Time) []desired.Applier {
 	exporter := &storage.Exporter{
 		File: storage.ExportsFile, Table: storage.TableFile, Leases: storage.LeasesFile,
 		Command: command.Run, Systemctl: systemd.Do,
+		IsEnabled: func() bool { return systemd.IsWanted("", storage.ServerUnit) },
 	}
 	prober := desired.NewProber(now)
 	mounter := &storage.Mounter{

@@ -9,32 +9,62 @@ import (
 	"iwx/lib/condition"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
-	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
 
-// Conditions returns the conditions of load balancing on this manager, for alerts and metrics: those of the
-// engine and of each server. A policy has one of its own only if no server is left for it.
-func Conditions(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
-	b := &client.Balancing{Server: server}
-	if err := b.Refresh(ctx); err != nil || len(b.Setup.Policies) == 0 || b.Setup.Stopped {
-		return nil, err
-	}
-	report, daemonOff, err := Report(ctx, b)
-	if err != nil {
-		return nil, err
-	}
+// Conditions returns the conditions of load balancing for the status of the cluster, given the results of Report: those of
+// the engine and of each server. A policy has one of its own only if no server is left for it.
+func Conditions(b *client.Balancing, report *lb.Report, daemonOff bool) []condition.Condition {
 	if daemonOff {
-		return []condition.Condition{{Kind: condition.KindEngine, State: "not controlled", Severity: condition.Failed, Detail: "iwx-lb daemon is not running", Hint: b.Balancer().Hint()}}, nil
+		return []condition.Condition{{
+			Kind: condition.KindEngine, State: "not controlled", Severity: condition.Failed,
+			Detail: "iwx-lb daemon is not running", Hint: b.Balancer().Hint(),
+		}}
 	}
-	empty := slices.DeleteFunc(Pools(&report), func(p condition.Condition) bool { return p.Severity != condition.Failed })
-	for i := range empty {
-		empty[i].Detail, empty[i].Hint = "no healthy server is left", "iwx-lb status"
+	var pools []condition.Condition
+	members := Members(report, b.Setup.Drains)
+	for i, pool := range Pools(report) {
+		service := &report.Services[i]
+		if reason := commonFailure(service); reason != "" {
+			pools = append(pools, failedEverywhere(pool, service, reason))
+			members = slices.DeleteFunc(members, func(m Member) bool { return m.Service == service })
+		} else if pool.Severity == condition.Failed {
+			pool.Detail, pool.Hint = "no healthy server is left", "iwx-lb status"
+			pools = append(pools, pool)
+		}
 	}
-	return Summary(&report, empty, Members(&report, b.Setup.Drains)), nil
+	return Summary(report, pools, members)
+}
+
+// commonFailure returns the wrong answer that several servers give to a policy's check, if they all give the same one.
+func commonFailure(service *lb.ServiceReport) (reason string) {
+	serving := lists.Filter(service.Members, func(m lb.MemberReport) bool { return !m.Draining })
+	if len(serving) < 2 {
+		return ""
+	}
+	reason = serving[0].Verdict.Last.Reason
+	for _, m := range serving {
+		if m.Verdict.State != health.Down || m.Verdict.Last.Outcome != health.Failed || m.Verdict.Last.Reason != reason {
+			return ""
+		}
+	}
+	return reason
+}
+
+// failedEverywhere returns the condition of a pool with a common failure. Taking any of its servers out would not help.
+func failedEverywhere(pool condition.Condition, service *lb.ServiceReport, reason string) condition.Condition {
+	pool.State, pool.Severity, pool.Detail = condition.FailedPoolCheck.States[0], condition.Failed, reason
+	pool.Headline = "the check of " + service.Policy.Name() + " fails on all servers"
+	pool.Hint = "look for a cause that the servers share, such as their database or the page that is checked: iwx-lb probe"
+	for _, m := range service.Members {
+		if m.Verdict.Since.After(pool.Since) {
+			pool.Since = m.Verdict.Since
+		}
+	}
+	return pool
 }
 
 // Summary lists the condition of the engine if that differs from the configuration, then pools, then the

@@ -13,17 +13,15 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
-	"iwx/lib/nodestatus"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
-	"iwx/lib/sys/lists"
 )
 
 // Conditions returns the conditions of the cluster's mail. Call it on the manager.
 func Conditions(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
-	list := append(limitedSenders(ctx, server), nodestatus.MailLimits(mailserver.NearLimits(ctx, server.Root, true))...)
-	list = append(list, nodestatus.OpenProxy(mailserver.ProxyIsOpen(server.Root))...)
+	list := append(limitedSenders(ctx, server), MailLimits(mailserver.NearLimits(ctx, server.Root, true))...)
+	list = append(list, OpenProxy(mailserver.ProxyIsOpen(server.Root))...)
 	list = append(list, backupOnManager(server)...)
 	if sites := mailserver.Ungranted(server.Root); len(sites) > 0 {
 		list = append(list, condition.Condition{Kind: condition.KindMailGrant, State: "missing", Advice: true,
@@ -39,7 +37,7 @@ func Conditions(ctx context.Context, server *local.Server) ([]condition.Conditio
 		return append(list, condition.Condition{Kind: condition.KindHeldMail, State: "unknown", Severity: condition.Unknown, Detail: fault.Message(err)}), nil
 	}
 	return slices.Concat(list, heldMail(backlog.Held, server.Now()), smartHost(ctx, server, backlog), rejectedMail(backlog.Rejected),
-		nodestatus.LateMail(backlog.LateMail())), nil
+		LateMail(backlog.LateMail())), nil
 }
 
 // rejectedMail returns a warning for each provider that rejects most mail.
@@ -62,7 +60,7 @@ func heldMail(held map[string]mailserver.Pile, now time.Time) (list []condition.
 	for _, name := range slices.Sorted(maps.Keys(held)) {
 		pile := held[name]
 		if !strings.Contains(name, "@") {
-			list = append(list, nodestatus.HeldMail(name, pile.AsHeld(), now)...)
+			list = append(list, HeldMail(name, pile.AsHeld(), now)...)
 			continue
 		}
 		list = append(list, condition.Condition{
@@ -74,40 +72,48 @@ func heldMail(held map[string]mailserver.Pile, now time.Time) (list []condition.
 	return list
 }
 
-// smartHost returns a warning if the smart host is down, or refuses most mail, or that of some senders. It is the same
-// condition in each case, so a refusal that spreads raises one alert.
-func smartHost(ctx context.Context, server *local.Server, backlog mailserver.Backlog) []condition.Condition {
+// smartHost returns a warning if the smart host is down or refuses most mail, or else one for each sender whose mail it refuses.
+func smartHost(ctx context.Context, server *local.Server, backlog mailserver.Backlog) (list []condition.Condition) {
 	refused := backlog.Refused
 	if len(refused.IDs) == 0 {
 		return nil
 	}
-	detail := fmt.Sprintf("mail to %.200s was %.500s", refused.To, refused.Reason)
-	if len(backlog.RefusedSenders) > 0 {
-		detail = "it refuses " + describeSenders(ctx, server, backlog.RefusedSenders) + "; " + detail
+	example := fmt.Sprintf("mail to %.200s was %.500s", refused.To, refused.Reason)
+	c := condition.Condition{
+		Kind: condition.KindSmartHost, State: "failing", Severity: condition.Warning, Since: refused.Since, Detail: example,
+		Hint: "iwx-mail smart-host show\nsee which mail is affected: iwx-mail log",
 	}
-	return []condition.Condition{{Kind: condition.KindSmartHost, State: "failing", Severity: condition.Warning, Since: refused.Since,
-		Detail: detail, Hint: "iwx-mail smart-host show\nsee which mail is affected: iwx-mail log"}}
-}
-
-// describeSenders returns a phrase such as "the mail of example.org and forwarded mail" for Backlog.RefusedSenders.
-func describeSenders(ctx context.Context, server *local.Server, senders []string) string {
+	if len(backlog.RefusedSenders) == 0 {
+		return []condition.Condition{c}
+	}
 	directory, err := server.Store.MailAsEntered(ctx)
 	if err != nil {
 		directory = &mail.Directory{} // A site then appears as its UID.
 	}
-	var phrases []string
-	for _, sender := range senders {
-		name := mailserver.Origin{Owner: sender, Submitted: server.Now()}.Name(directory)
-		switch {
-		case sender == mailserver.Forwards:
-			phrases = append(phrases, "forwarded mail")
-		case strings.Contains(name, "."):
-			phrases = lists.AppendNew(phrases, "the mail of "+name)
-		default:
-			phrases = append(phrases, "the mail of UID "+name)
+	for _, sender := range backlog.RefusedSenders {
+		name, whose := describeSender(sender, directory, server.Now())
+		if slices.ContainsFunc(list, func(other condition.Condition) bool { return other.Item == name }) {
+			continue
 		}
+		c.Item, c.Detail = name, "it refuses "+whose
+		if list == nil { // The example is about the first sender.
+			c.Detail += "; " + example
+		}
+		list = append(list, c)
 	}
-	return human.JoinAtMost(phrases, 10)
+	return list
+}
+
+// describeSender returns the name of one of Backlog.RefusedSenders, and a phrase such as "the mail of example.org".
+func describeSender(sender string, directory *mail.Directory, now time.Time) (name, whose string) {
+	if sender == mailserver.Forwards {
+		return "forwards", "forwarded mail"
+	}
+	name = mailserver.Origin{Owner: sender, Submitted: now}.Name(directory)
+	if !strings.Contains(name, ".") {
+		name = "UID " + name
+	}
+	return name, "the mail of " + name
 }
 
 // limitedSenders returns a condition for each site and account that has reached its hourly limit.

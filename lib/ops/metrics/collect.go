@@ -123,7 +123,7 @@ func (c *collector) collect(out chan<- prometheus.Metric) error {
 	// The nodes and the manager.
 	server := *c.server // gets the current settings
 	server.Identity = identity
-	status, conditions, err := status.Conditions(c.ctx, &server)
+	status, err := status.Inspect(c.ctx, &server)
 	if err != nil {
 		return err
 	}
@@ -150,7 +150,7 @@ func (c *collector) collect(out chan<- prometheus.Metric) error {
 		}
 	}
 	counts := map[[3]string]int{}
-	for _, condition := range conditions {
+	for _, condition := range status.All() {
 		counts[[3]string{cmp.Or(condition.Node, identity.Name), condition.Kind, condition.Severity.String()}]++
 	}
 	for labels, n := range counts {

@@ -224,7 +224,7 @@ func (s server) zones() []service {
 
 func (s server) exports() []service {
 	exports := storage.ExportsOf(converge.Document{Items: s.items})
-	if len(exports) == 0 || exports[0].Clients == 0 {
+	if len(exports) == 0 || len(exports[0].Clients) == 0 {
 		return nil
 	}
 	return []service{{units: []string{storage.ServerUnit, "nfs-mountd.service"}, loss: "the nodes cannot use the shared storage"}}

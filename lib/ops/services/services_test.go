@@ -2,7 +2,6 @@ package services
 
 import (
 	"context"
-	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -14,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/cluster"
+	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailitem"
@@ -41,6 +41,7 @@ type machine struct {
 	now       time.Time
 	switching bool
 	watcher   *Watcher
+	found     []condition.Condition
 
 	looks, journals int
 }
@@ -69,7 +70,7 @@ func (m *machine) Status() converge.Status  { return converge.Status{} }
 
 func (m *machine) startDaemon() {
 	m.watcher = &Watcher{
-		Server: m.Server, Log: slog.New(slog.DiscardHandler), Profile: m, Look: m.look, Switching: func() bool { return m.switching },
+		Server: m.Server, Profile: m, Look: m.look, Switching: func() bool { return m.switching },
 		LastError: func(context.Context, string) string { m.journals++; return "no port" },
 	}
 }
@@ -96,20 +97,23 @@ func (m *machine) link(path string) {
 func (m *machine) expect(want ...string) {
 	m.t.Helper()
 	for end := m.now.Add(2 * time.Minute); m.now.Before(end); m.now = m.now.Add(m.watcher.Pause(nil)) {
-		must(m.t, m.watcher.Check(m.t.Context()))
+		m.find()
 	}
 	m.expectNow(want...)
 }
 
+func (m *machine) find() {
+	var err error
+	m.found, err = m.watcher.Find(m.t.Context(), m.found)
+	must(m.t, err)
+}
+
 func (m *machine) expectNow(want ...string) {
 	m.t.Helper()
-	var noted []cluster.FailedService
-	if atomicfile.Exists(m.Services) {
-		must(m.t, atomicfile.ReadJSON(m.Services, &noted))
-	}
 	var got []string
-	for _, f := range noted {
-		got = append(got, strings.TrimSpace(f.Name+": "+f.Unit+" "+f.How+" "+f.Error))
+	for _, c := range m.found {
+		_, how, _ := strings.Cut(c.Detail, "; ")
+		got = append(got, c.Item+": "+how)
 	}
 	if !slices.Equal(got, want) {
 		m.t.Errorf("%q, want %q", got, want)
@@ -121,14 +125,14 @@ func TestFailureLastsUntilTheServiceRuns(t *testing.T) {
 	m.expect()
 	m.set("postfix.service", "inactive")
 	m.set("dovecot.service", "failed")
-	both := []string{"postfix: postfix.service is stopped", "dovecot: dovecot.service has failed no port"}
+	both := []string{"postfix: postfix.service is stopped", "dovecot: dovecot.service has failed: no port"}
 	m.expect(both...)
 	if m.journals != 1 {
 		t.Errorf("the journal was read %d times", m.journals)
 	}
 
 	m.startDaemon()
-	must(t, m.watcher.Check(t.Context()))
+	m.find()
 	m.expectNow(both...)
 
 	m.set("postfix.service", "active")

@@ -3,16 +3,14 @@ package services
 import (
 	"cmp"
 	"context"
-	"log/slog"
 	"os"
 	"slices"
 	"strings"
 	"time"
 
-	"iwx/lib/cluster"
+	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/local"
-	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/packages"
 	"iwx/lib/sys/systemd"
@@ -24,21 +22,18 @@ type Profile interface {
 	Status() converge.Status
 }
 
-// Watcher keeps the services that have failed in the file Paths.Services.
+// Watcher finds the services that have been down for longer than a restart takes, or keep crashing.
 type Watcher struct {
 	Server    *local.Server
-	Log       *slog.Logger
 	Profile   Profile
 	Switching func() bool // reports a switchover, which stops services on purpose; may be nil
-	Changed   func()      // is called when the file has changed; may be nil
 
 	// These are systemd.Look and systemd.LastError, except in tests.
 	Look      func(ctx context.Context, units ...string) (*systemd.Snapshot, error)
 	LastError func(ctx context.Context, unit string) string
 
 	started time.Time
-	outages map[string]*outage      // by unit
-	noted   []cluster.FailedService // the content of the file
+	outages map[string]*outage // by unit
 }
 
 // outage is what is known about one unit.
@@ -47,7 +42,7 @@ type outage struct {
 	how, why string // a failure in words, and its last error
 }
 
-// Pause returns the time until the next Check. That comes sooner while a service is down, to notice its return.
+// Pause returns the time until the next round. That comes sooner while a service is down, to notice its return.
 func (w *Watcher) Pause(error) time.Duration {
 	restart := w.Server.LatestConfig().Cluster.RestartTime
 	for _, o := range w.outages {
@@ -58,35 +53,35 @@ func (w *Watcher) Pause(error) time.Duration {
 	return restart / 2
 }
 
-// Check looks at the services once. It starts a program only to read the journal of a newly failed unit.
-func (w *Watcher) Check(ctx context.Context) error {
+// Find implements board.Find. It starts a program only to read the journal of a newly failed unit.
+func (w *Watcher) Find(ctx context.Context, last []condition.Condition) ([]condition.Condition, error) {
+	here := server{w.Server.Latest(), w.Profile.Desired()}
+	list := here.services()
 	if w.started.IsZero() {
-		w.resume()
+		w.resume(list, last)
 	}
 	if w.Server.Now().Sub(w.started) >= systemd.LoopMemory {
 		_ = os.Remove(w.Server.DaemonAlerted) // It usually does not exist.
 	}
-	here := server{w.Server.Latest(), w.Profile.Desired()}
-	list := here.services()
 	var units []string
 	for _, s := range list {
 		units = append(units, s.units...)
 	}
 	if units == nil {
 		clear(w.outages)
-		return w.note(nil)
+		return nil, nil
 	}
 	snapshot, err := w.Look(ctx, units...)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if snapshot.ShuttingDown || w.Switching != nil && w.Switching() {
 		w.forgetUnreported()
-		return nil
+		return last, nil
 	}
 
 	outages := map[string]*outage{}
-	var failed []cluster.FailedService
+	var failed []condition.Condition
 	for i := range list {
 		s := &list[i]
 		w.observe(ctx, s, snapshot, outages)
@@ -96,15 +91,20 @@ func (w *Watcher) Check(ctx context.Context) error {
 		}
 	}
 	w.outages = outages
-	return w.note(failed[:min(len(failed), cluster.MaxFailedServices)])
+	return failed, nil
 }
 
-// resume takes over the failures that the previous daemon has noted. Otherwise each would end, and be reported again.
-func (w *Watcher) resume() {
+// resume takes over the failures that the previous daemon has found. Otherwise each would end, and be reported again.
+func (w *Watcher) resume(list []service, last []condition.Condition) {
 	w.started, w.outages = w.Server.Now(), map[string]*outage{}
-	_ = atomicfile.ReadJSON(w.Server.Services, &w.noted) // The file usually does not exist.
-	for _, f := range w.noted {
-		w.outages[f.Unit] = &outage{Outage: systemd.Outage{Since: cluster.TimeFromMillis(f.Since), Failed: true}}
+	for i := range list {
+		at := slices.IndexFunc(last, func(c condition.Condition) bool { return c.Item == list[i].name() })
+		if at < 0 {
+			continue
+		}
+		for _, unit := range list[i].units { // Those that run recover in this round.
+			w.outages[unit] = &outage{Outage: systemd.Outage{Since: last[at].Since, Failed: true}}
+		}
 	}
 }
 
@@ -145,8 +145,8 @@ func (w *Watcher) isBusy(snapshot *systemd.Snapshot) bool {
 // longestError keeps the hint of an alert in sight.
 const longestError = 300
 
-// describe returns the report about a unit of a service that has failed.
-func (w *Watcher) describe(ctx context.Context, s *service, unit systemd.Unit, o *outage) cluster.FailedService {
+// describe returns the condition of a service with a unit that has failed.
+func (w *Watcher) describe(ctx context.Context, s *service, unit systemd.Unit, o *outage) condition.Condition {
 	how := howItFails(unit, o)
 	if how != o.how {
 		o.how, o.why = how, ""
@@ -154,10 +154,22 @@ func (w *Watcher) describe(ctx context.Context, s *service, unit systemd.Unit, o
 			o.why = fault.Shorten(w.LastError(ctx, unit.Name), longestError)
 		}
 	}
-	return cluster.FailedService{
-		Name: s.name(), Unit: unit.Name, Since: o.Since.UnixMilli(), Loss: s.loss, Minor: s.minor,
-		How: o.how, Error: o.why, Masked: unit.Load == "masked",
+	name := strings.TrimSuffix(unit.Name, ".service")
+	c := condition.Condition{
+		Kind: condition.KindService, Item: s.name(), State: "down", Severity: condition.Failed, Since: o.Since,
+		Detail: s.loss + "; " + unit.Name + " " + o.how, Hint: "on {nodes}: systemctl start " + name,
 	}
+	if s.minor {
+		c.Severity = condition.Warning
+	}
+	if unit.Load == "masked" {
+		c.Hint = "on {nodes}: systemctl unmask " + name + "; systemctl start " + name
+	}
+	if o.why != "" {
+		c.Detail += ": " + o.why
+		c.Hint += "\non {nodes}, for its log: journalctl -u " + name
+	}
+	return c
 }
 
 // howItFails returns a few words that stay the same while systemd or iwx keeps trying to start a unit.
@@ -173,38 +185,4 @@ func howItFails(unit systemd.Unit, o *outage) string {
 		return "keeps restarting"
 	}
 	return cmp.Or(o.how, "has not come up")
-}
-
-// note writes the file if its content has changed.
-func (w *Watcher) note(failed []cluster.FailedService) error {
-	if slices.Equal(failed, w.noted) {
-		return nil
-	}
-	var err error
-	if len(failed) == 0 {
-		err = atomicfile.Remove(w.Server.Services)
-	} else {
-		err = atomicfile.WriteJSON(w.Server.Services, failed)
-	}
-	if err != nil {
-		return err
-	}
-	for _, f := range missingFrom(w.noted, failed) {
-		w.Log.Error("a service is down", "unit", f.Unit, "state", f.How, "error", f.Error)
-	}
-	for _, f := range missingFrom(failed, w.noted) {
-		w.Log.Info("a service is no longer down", "unit", f.Unit)
-	}
-	w.noted = failed
-	if w.Changed != nil {
-		w.Changed()
-	}
-	return nil
-}
-
-// missingFrom returns the services of list that known lacks.
-func missingFrom(known, list []cluster.FailedService) []cluster.FailedService {
-	return slices.DeleteFunc(slices.Clone(list), func(f cluster.FailedService) bool {
-		return slices.ContainsFunc(known, func(other cluster.FailedService) bool { return other.Name == f.Name })
-	})
 }

@@ -31,7 +31,7 @@ func (b *EarlyBackup) Run(ctx context.Context) error {
 			break
 		}
 		pause = every
-		err := daemon.Try(ctx, b.Log, "cannot create a backup for the first nodes or the standby", func(ctx context.Context) error {
+		err := daemon.Round(ctx, b.Log, "cannot create a backup for the first nodes or the standby", func(ctx context.Context) error {
 			lacks, err := b.Server.Store.NeedsBackup(ctx, b.Server.Now())
 			files := b.passwordFiles()
 			if err == nil && !lacks {

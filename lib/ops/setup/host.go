@@ -43,7 +43,8 @@ type Host struct {
 	Rejoins bool // This is a former manager that stays in the cluster, so Reset undoes only what the role had.
 
 	Facts   host.Facts
-	Begun   bool // there is a state file
+	Begun   bool  // there is a state file
+	Lost    error // says so if the server has been set up, and has lost its state
 	Keys    pki.Store
 	Address netip.Addr // of this server, below a root directory of its own
 
@@ -84,6 +85,8 @@ func (here *Host) CheckSetUp() error {
 	switch {
 	case here.Identity != nil:
 		return nil
+	case here.Lost != nil:
+		return here.Lost
 	case here.Begun:
 		return fault.Hint(fault.New(fault.Failed, "the setup of this server has not finished"),
 			"run the iwx-cluster-setup command again; it continues where it stopped\nor undo it: iwx-cluster-setup reset")
@@ -143,6 +146,7 @@ func Open(ctx context.Context, server *local.Server) (*Host, error) {
 	here := Wrap(ctx, server)
 	server.Cleanup(func() { here.Close(); here.lockFile.Close() })
 	if atomicfile.IsMissing(here.State) {
+		here.Lost = state.CheckNotLost(here.Paths)
 		return here, nil
 	}
 	here.Begun = true
@@ -151,6 +155,10 @@ func Open(ctx context.Context, server *local.Server) (*Host, error) {
 		return nil, err
 	}
 	here.Identity, err = here.Store.Identity(ctx)
+	if errors.Is(err, state.ErrLost) {
+		here.Lost = err
+		return here, nil
+	}
 	if errors.Is(err, state.ErrNotSetUp) {
 		err = nil
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
@@ -173,6 +174,11 @@ func (here *Host) reset(notify bool) error {
 
 	// Undo what the setup has made, and print what is left.
 	hadReserve := reserve.Enabled(here.Paths)
+	if here.Identity != nil { // After a lost state, the keys are older than its notes. They would look like another loss.
+		if err := os.RemoveAll(here.PKI); err != nil {
+			return err
+		}
+	}
 	kept, err := here.UndoAll()
 	if err != nil {
 		return fault.Hint(err, "fix the cause and run it again: iwx-cluster-setup reset")

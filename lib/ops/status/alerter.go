@@ -55,7 +55,7 @@ func (a *Alerter) Run(ctx context.Context) error {
 		}
 		took, spec := wait.Stopwatch(), a.Spec()
 		if !a.isPaused() {
-			_ = daemon.Try(ctx, a.Log, "cannot check for problems to report", func(ctx context.Context) error { return a.sendDue(ctx, &spec) })
+			_ = daemon.Round(ctx, a.Log, "cannot check for problems to report", func(ctx context.Context) error { return a.sendDue(ctx, &spec) })
 		}
 		every := cmp.Or(a.Every, alertEvery)
 		if spec.Delay > 0 {
@@ -73,14 +73,7 @@ func (a *Alerter) isPaused() bool { return a.Paused != nil && a.Paused() }
 // was sent, so that the next daemon does not repeat it.
 func (a *Alerter) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 	if a.memory == nil {
-		if a.memory, err = a.Server.Store.Alerts(ctx); err != nil {
-			return err
-		}
-		a.saved = true
-		boot := a.Server.Now().Add(-job.Clock())
-		for _, memory := range a.memory {
-			memory.ForgetUnreported(boot)
-		}
+		a.loadMemory(ctx)
 	}
 	ways := spec.Channels()
 	var found *alert.Situation
@@ -91,12 +84,12 @@ func (a *Alerter) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 		if a.isPaused() {
 			return nil // The pause began during the checks, so they may have seen what it is meant to hide.
 		}
-		if a.Rule.Silences, err = a.Server.Store.Silences(ctx, a.Server.Now()); err != nil {
-			return err
-		}
+		a.Rule.Silences, _ = a.Server.Store.Silences(ctx, a.Server.Now()) // If they cannot be read, no server is silenced.
 	}
 	present := map[string]alert.Memory{}
 	a.Rule.Delay, a.Rule.Repeat = spec.Delay, spec.Repeat
+	rule := a.Rule
+	rule.Partial = rule.Partial || found != nil && found.Partial
 	for _, way := range ways {
 		// Do not report the failure of a way through that way: if the message arrives, it works.
 		situation := *found
@@ -104,8 +97,9 @@ func (a *Alerter) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 			return c.Kind == condition.KindAlert && c.Item == way.Name
 		})
 		memory := a.memory[way.Name]
+		a.followQueued(ctx, spec, &memory)
 		var news []alert.News
-		memory.Told, news = alert.Next(memory.Told, alert.Incidents(&situation), a.Rule, a.Server.Now())
+		memory.Told, news = alert.Next(memory.Told, alert.Incidents(&situation), rule, a.Server.Now())
 		if len(news) > 0 && !a.Server.Now().Before(a.next[way.Name]) {
 			a.send(ctx, way, &memory, &situation, news)
 		}
@@ -121,11 +115,26 @@ func (a *Alerter) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 	return err
 }
 
+// loadMemory reads what earlier daemons have sent. If the state is damaged, an alert may be repeated, but it is still sent.
+func (a *Alerter) loadMemory(ctx context.Context) {
+	memory, err := a.Server.Store.Alerts(ctx)
+	if err != nil {
+		a.Log.Error("cannot read which alerts were sent", "error", err)
+		memory = map[string]alert.Memory{}
+	}
+	boot := a.Server.Now().Add(-job.Clock())
+	for _, ofWay := range memory {
+		ofWay.ForgetUnreported(boot)
+	}
+	a.memory, a.saved = memory, true
+}
+
 // send sends news in one way, and records the success or the error in memory. After an error, it sets the
 // time of the next try.
 func (a *Alerter) send(ctx context.Context, way alert.Channel, memory *alert.Memory, situation *alert.Situation, news []alert.News) {
 	m := alert.Write(a.Server.Identity.ClusterName, a.Server.Identity.Name, situation, news, a.Server.Now())
 	m.Relays = AlertRelays(ctx, a.Server)
+	handedOver := a.Server.Now()
 	err := way.Send(ctx, &m)
 	if err != nil && ctx.Err() != nil {
 		return // the next daemon sends it
@@ -134,6 +143,9 @@ func (a *Alerter) send(ctx context.Context, way alert.Channel, memory *alert.Mem
 		a.Log.Info("sent an alert", "way", way.Name, "subject", m.Subject)
 		alert.Say(memory.Told, news, a.Server.Now())
 		memory.Error, memory.Hint, memory.FailedAt = "", "", time.Time{}
+		if way.Queues && memory.QueuedAt.IsZero() {
+			memory.QueuedAt = handedOver
+		}
 		delete(a.tries, way.Name)
 		return
 	}
@@ -160,40 +172,28 @@ func ManagerAlerter(s *local.Server, log *slog.Logger, members func() []cluster.
 
 // SitesAreUp reports whether this manager's checks show that visitors are served. It is false if they cannot tell.
 func SitesAreUp(ctx context.Context, s *local.Server) bool {
-	_, list, err := Conditions(ctx, s)
-	situation := alert.Situation{Conditions: list, Manager: s.Identity.Name}
+	status, err := Inspect(ctx, s)
+	situation := alert.Situation{Conditions: status.All(), Manager: s.Identity.Name}
 	return err == nil && situation.SitesAreUp()
 }
 
 // managerSituation returns the conditions that the manager sends alerts for, and the facts that give them their meaning.
+// Those only choose the words, so one that cannot be read holds nothing up.
 func managerSituation(ctx context.Context, s *local.Server, members func() []cluster.Registration, watch *replication.Watch) (*alert.Situation, error) {
-	_, list, err := Conditions(ctx, s.Latest())
+	status, err := inspect(ctx, s.Latest(), watch)
 	if err != nil {
 		return nil, err
 	}
-	situation := &alert.Situation{Manager: s.Identity.Name}
-	if outage := watch.Check(ctx, s.Latest()); outage != nil {
+	situation := &alert.Situation{Manager: s.Identity.Name, Partial: status.failedChecks != nil}
+	situation.Conditions = slices.DeleteFunc(status.All(), maintenance.Read(s.Paths).Explains)
+	if outage := status.outage; outage != nil {
 		sites, err := database.Sites(ctx, s.Store)
-		if err != nil {
-			return nil, err
-		}
-		situation.Database = alert.Database{Used: len(sites) > 0, Down: outage.Down, Restarting: outage.Restarting}
-		list = append(list, outage.Condition)
+		situation.Database = alert.Database{Used: len(sites) > 0 || err != nil, Down: outage.Down, Restarting: outage.Restarting}
 	}
-	situation.Conditions = slices.DeleteFunc(list, maintenance.Read(s.Paths).Explains)
 
-	balancing, err := s.Store.Balancing(ctx)
-	if err != nil {
-		return nil, err
-	}
-	standby, err := s.Store.Standby(ctx)
-	if err != nil {
-		return nil, err
-	}
-	armed, err := s.Store.Failover(ctx)
-	if err != nil {
-		return nil, err
-	}
+	balancing, _ := s.Store.Balancing(ctx)
+	standby, _ := s.Store.Standby(ctx)
+	armed, _ := s.Store.Failover(ctx)
 	situation.ReplacesBroken = armed.Broken
 	for _, n := range members() {
 		if slices.ContainsFunc(balancing.Drains, func(d lb.Drain) bool { return d.Server == n.ID && d.Service == "" }) {

@@ -1,9 +1,13 @@
 package status
 
 import (
+	"cmp"
 	"context"
+	"slices"
+	"strings"
 
 	"iwx/lib/condition"
+	"iwx/lib/condition/board"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	lbclient "iwx/lib/ops/balancer/client"
@@ -15,89 +19,110 @@ import (
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/ops/sites/certstatus"
 	"iwx/lib/ops/sites/sitehost"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/panics"
 )
 
-// This file lists where the conditions of a server come from. Those of sites, mail, DNS and databases are found by
-// functions in the package of their subject, and those of the cluster itself by methods in this package. The checks run
-// in the order of the lists, and their conditions keep that order.
+// This file lists the checks that find conditions at the moment of asking. Those of sites, mail, DNS and databases are
+// functions in the package of their subject, and those of the cluster itself are methods in this package. The checks run
+// in the order of the lists, and their conditions keep that order. For what a daemon has to watch, see package board.
 
-// check adds the conditions about one topic to an inspection. An error ends the inspection, so a check that merely
-// cannot find something out adds a condition whose state is unknown instead.
-type check func() error
+// check adds the conditions about one topic to an inspection. Its error becomes a condition too, and the others still run.
+type check struct {
+	name string
+	run  func() error
+}
 
 // commonChecks returns the checks that every server makes first.
 func (r *inspection) commonChecks() []check {
 	return []check{
-		infallible(r.reportDaemon),
-		infallible(r.reportSettings), // The later checks use the settings that this one loads.
-		infallible(r.readUsage),
-		infallible(r.reportDisk),
-		infallible(r.reportReserve),
-		infallible(r.addHeld),
-		infallible(r.reportBackup),
-		r.reportFiles,
-		r.ask(feature.WorkersConditions),
-		r.reportAlerts,
-		r.readCluster, // The later checks use the profile and the nodes that this one reads.
-		infallible(r.reportExports),
+		{"daemon", infallible(r.reportDaemon)},
+		{"settings", infallible(r.reportSettings)}, // The later checks use the settings that this one loads.
+		{"usage", infallible(r.readUsage)},
+		{"disk", infallible(r.reportDisk)},
+		{"reserve", infallible(r.reportReserve)},
+		{"held commands", infallible(r.addHeld)},
+		{"backup", infallible(r.reportBackup)},
+		{"files", r.reportFiles},
+		{"workers", r.ask(feature.WorkersConditions)},
+		{"alerts", r.reportAlerts},
+		{"profile", r.readProfile}, // The later checks use the profile and the nodes that these two read.
+		{"nodes", r.readNodes},
+		{"exports", infallible(r.reportExports)},
 	}
 }
 
 // managerChecks returns the checks of the manager.
 func (r *inspection) managerChecks() []check {
 	return []check{
-		infallible(r.reportManager),
-		infallible(r.reportDatabases),
-		r.ask(dnsops.ZoneConditions),
-		infallible(r.reportMaintenance),
-		r.reportShutdown,
-		infallible(r.reportBaseline),
-		r.ask(sitehost.CronConditions),
-		r.ask(sitehost.HeldJobConditions),
-		r.ask(sitehost.WALConditions),
-		r.ask(sitehost.OpenHomeConditions),
-		r.ask(sitehost.IgnoredKeyConditions),
-		r.reportNetwork,
-		infallible(r.reportClientAddresses),
-		r.reportFailover,
-		r.ask(nodestatus.OfManager),
-		r.ask(catchup.Conditions),
-		r.ask(certstatus.Conditions),
-		r.ask(dnsops.SigningConditions),
-		r.ask(mailops.Conditions),
-		r.ask(mailops.FullMailboxConditions),
-		r.ask(sitehost.UnitConditions),
-		r.reportMemory,
-		infallible(r.reportSelfTests),
+		{"manager", infallible(r.reportManager)},
+		{"databases", r.reportDatabases},
+		{"zones", r.ask(dnsops.ZoneConditions)},
+		{"maintenance", infallible(r.reportMaintenance)},
+		{"shutdown", r.reportShutdown},
+		{"baseline", infallible(r.reportBaseline)},
+		{"cron", r.ask(sitehost.CronConditions)},
+		{"held jobs", r.ask(sitehost.HeldJobConditions)},
+		{"SQLite", r.ask(sitehost.WALConditions)},
+		{"homes", r.ask(sitehost.OpenHomeConditions)},
+		{"SSH keys", r.ask(sitehost.IgnoredKeyConditions)},
+		{"network", r.reportNetwork},
+		{"balancer", r.reportBalancer},
+		{"failover", r.reportFailover},
+		{"this server", r.ask(nodestatus.OfManager)},
+		{"backlog", r.ask(catchup.Conditions)},
+		{"certificates", r.ask(certstatus.Conditions)},
+		{"DNSSEC", r.ask(dnsops.SigningConditions)},
+		{"mail", r.ask(mailops.Conditions)},
+		{"mailboxes", r.ask(mailops.FullMailboxConditions)},
+		{"site programs", r.ask(sitehost.UnitConditions)},
+		{"memory", r.reportMemory},
 	}
 }
 
-// nodeChecks returns the checks of a node. What the manager should know too is in the node's report instead, from which
-// nodestatus.Conditions derives the conditions on both servers.
+// nodeChecks returns the checks of a node. What the manager should know too belongs on the node's board instead.
 func (r *inspection) nodeChecks() []check {
 	return []check{
-		infallible(r.askManager),
-		infallible(r.reportStandby),
-		infallible(r.reportSelfTests),
+		{"manager", infallible(r.askManager)},
+		{"standby", infallible(r.reportStandby)},
+		{"self-test", infallible(r.reportSelfTest)},
 	}
 }
 
-// collect fills in the status.
-func (r *inspection) collect() error {
+// checks returns all checks of this server.
+func (r *inspection) checks() []check {
 	ofRole := r.nodeChecks()
 	if r.IsManager() {
 		ofRole = r.managerChecks()
 	}
-	for _, check := range append(r.commonChecks(), ofRole...) {
-		if err := check(); err != nil {
-			return err
-		}
-	}
-	return nil
+	return slices.Concat(r.commonChecks(), ofRole, []check{{"panics and disks", r.standInForDaemon}})
 }
 
-// ask returns the check that adds the conditions which a subject finds on this server.
-func (r *inspection) ask(find func(context.Context, *local.Server) ([]condition.Condition, error)) check {
+// run runs the checks. Those that fail with the same error, as on a damaged state, share a condition.
+func (r *inspection) run(checks []check) {
+	var failures []condition.Condition
+	for _, c := range checks {
+		err := panics.Catch(c.run)
+		if err == nil {
+			continue
+		}
+		r.failedChecks = append(r.failedChecks, c.name)
+		detail := strings.ReplaceAll(fault.Message(err), "\n", "; ")
+		at := slices.IndexFunc(failures, func(other condition.Condition) bool { return other.Detail == detail })
+		if at >= 0 {
+			failures[at].Item += ", " + c.name
+			continue
+		}
+		failures = append(failures, condition.Condition{
+			Kind: condition.KindCheck, Item: c.name, State: "unknown", Severity: condition.Unknown, Detail: detail,
+			Hint: cmp.Or(fault.HintOf(err), "if this persists, look for the cause in the log: journalctl -u 'iwx-*' -p warning"),
+		})
+	}
+	r.Own = append(r.Own, failures...)
+}
+
+// ask returns the function that adds the conditions which a subject finds on this server.
+func (r *inspection) ask(find func(context.Context, *local.Server) ([]condition.Condition, error)) func() error {
 	return func() error {
 		list, err := find(r.Ctx, r.Server)
 		r.addHere(list)
@@ -105,12 +130,33 @@ func (r *inspection) ask(find func(context.Context, *local.Server) ([]condition.
 	}
 }
 
-// infallible turns a method that cannot fail into a check.
-func infallible(report func()) check {
+// infallible adapts a method that reports its own failures.
+func infallible(report func()) func() error {
 	return func() error {
 		report()
 		return nil
 	}
+}
+
+// standInForDaemon runs the watchers whose findings may explain why the daemon is down, in place of what they said last.
+func (r *inspection) standInForDaemon() error {
+	if r.Board != nil || r.QueueDaemon().Runs() {
+		return nil
+	}
+	r.Own = slices.DeleteFunc(r.Own, func(c condition.Condition) bool {
+		return c.Kind == condition.KindPanics || c.Kind == condition.KindDisk && c.Item != "" && c.Severity == condition.Unknown
+	})
+	for _, find := range []board.Find{PanicWatcher{Server: r.Server}.Find, DiskWatcher{Server: r.Server}.Find} {
+		list, err := find(r.Ctx, nil)
+		if err != nil {
+			return err
+		}
+		for _, c := range list {
+			c.Node = r.Identity.Name
+			r.Own = append(r.Own, c.Here())
+		}
+	}
+	return nil
 }
 
 // readUsage finds out what the cluster uses.
@@ -140,12 +186,5 @@ func (r *inspection) reportMemory() error {
 	return err
 }
 
-// reportSelfTests reports the self-tests. The manager has those of all servers, and keeps their names.
-func (r *inspection) reportSelfTests() {
-	list := lbclient.SelfTests(r.Ctx, r.Server)
-	if r.IsManager() {
-		r.Own = append(r.Own, list...)
-		return
-	}
-	r.addHere(list)
-}
+// reportSelfTest reports the self-test of a node. The manager gets those of all servers from the balancer.
+func (r *inspection) reportSelfTest() { r.addHere(lbclient.SelfTests(r.Ctx, r.Server)) }

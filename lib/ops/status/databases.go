@@ -7,7 +7,10 @@ import (
 
 	"iwx/lib/cluster/standby/stranded"
 	"iwx/lib/database"
+	"iwx/lib/database/replication"
 	"iwx/lib/local"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -17,10 +20,36 @@ func AfterFailover(s *local.Server) bool {
 	return former != nil && !former.Planned && wait.Since(former.Replaced, s.Now()) < 30*24*time.Hour
 }
 
-// reportDatabases reports the sites that cannot use their database.
-func (r *inspection) reportDatabases() {
-	ctx, cancel := context.WithTimeout(r.Ctx, askLimit)
+// reportDatabases reports a database server that does not accept writes, or else the sites that cannot use their database.
+func (r *inspection) reportDatabases() error {
+	if err := r.findOutage(); err != nil {
+		return err
+	}
+	if r.outage != nil {
+		r.Own = append(r.Own, r.outage.Condition)
+		return nil
+	}
+	ctx, cancel := fault.WithTimeout(r.Ctx, hangLimit, "listing the databases")
 	defer cancel()
 	list, err := database.Conditions(ctx, r.Server, AfterFailover(r.Server))
-	r.Own, r.unaudited, r.slowAudit = append(r.Own, list...), err, err != nil && ctx.Err() != nil
+	r.Own = append(r.Own, list...)
+	return fault.ExplainTimeout(ctx, err)
+}
+
+// findOutage tries a write. The alerter waits until it can tell a hung server from a slow one, which people and Prometheus
+// do not.
+func (r *inspection) findOutage() error {
+	if r.databaseWatch != nil {
+		r.outage = r.databaseWatch.Check(r.Ctx, r.Server)
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(r.Ctx, hangLimit)
+	defer cancel()
+	outage := new(replication.Watch).Check(ctx, r.Server)
+	if outage != nil && ctx.Err() != nil {
+		err := fault.New(fault.TimedOut, "the database server has not answered within %s", human.Duration(hangLimit))
+		return fault.Hint(err, "check on that server whether it hangs or is overloaded: mariadb-admin processlist")
+	}
+	r.outage = outage
+	return nil
 }

@@ -19,6 +19,14 @@ import (
 	"iwx/lib/sys/reserve"
 )
 
+// DiskWatcher finds the local file systems that are nearly full.
+type DiskWatcher struct{ Server *local.Server }
+
+// Find implements board.Find.
+func (w DiskWatcher) Find(context.Context, []condition.Condition) ([]condition.Condition, error) {
+	return lists.Map(w.Server.FullDisks(), nodestatus.NearlyFull), nil
+}
+
 // reportDisk checks the disk now, since a daemon that cannot write to it cannot save that either.
 func (r *inspection) reportDisk() {
 	switch f, err := host.FilesystemOf(r.Lib); {
@@ -62,7 +70,8 @@ func AlertRelays(ctx context.Context, s *local.Server) (names []string) {
 	}
 	spool, err := host.FilesystemOf("/var/spool")
 	full := err == nil && (spool.Free <= 256<<20 || spool.OutOfInodes())
-	down := slices.ContainsFunc(nodestatus.FailedServices(s), func(f cluster.FailedService) bool { return f.Name == "postfix" })
+	own, _ := s.Conditions() // The daemon has them in memory.
+	down := slices.ContainsFunc(own, condition.Pattern{Kind: condition.KindService, Items: []string{"postfix"}}.Matches)
 	if !full && !down {
 		return nil
 	}

@@ -1,7 +1,6 @@
 package status
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -9,10 +8,8 @@ import (
 	"strings"
 
 	"iwx/lib/condition"
-	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
-	"iwx/lib/ops/balancer"
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/sys/fault"
@@ -32,17 +29,6 @@ type Overview struct {
 	Missing []string
 }
 
-// Failing returns the parts that have failed but have no condition in a Status.
-func (o *Overview) Failing() (parts []string) {
-	if o.Balancing.Level == human.Bad {
-		parts = append(parts, "balancing")
-	}
-	if o.Databases.Level == human.Bad {
-		parts = append(parts, "databases")
-	}
-	return parts
-}
-
 // overview collects an Overview.
 type overview struct {
 	ctx context.Context
@@ -55,7 +41,7 @@ type overview struct {
 
 // OverviewOf returns the overview of a manager's cluster, given its status. A part that cannot be read says so.
 func OverviewOf(ctx context.Context, server *local.Server, status *Status) *Overview {
-	o := &overview{ctx: ctx, Server: server, Status: status, conditions: slices.Concat(status.Own, nodestatus.All(status.Nodes))}
+	o := &overview{ctx: ctx, Server: server, Status: status, conditions: status.All()}
 	o.features, _ = feature.Enabled(ctx, server.Store) // they only choose the hints
 	line := func(mark human.Mark, err error) human.Mark {
 		if err != nil {
@@ -116,6 +102,11 @@ func (o *overview) judge(text string, kinds ...string) human.Mark {
 	return withWorst(text, list)
 }
 
+// isUnchecked reports whether the check of that name has failed, so that the lack of a condition proves nothing.
+func (o *overview) isUnchecked(name string) bool { return slices.Contains(o.failedChecks, name) }
+
+func unknown(text string) human.Mark { return human.Mark{Text: text + ": unknown", Level: human.Bad} }
+
 func withWorst(text string, list []condition.Condition) human.Mark {
 	problems := condition.NeedingAttention(list)
 	if i := slices.IndexFunc(list, func(c condition.Condition) bool { return c.Temporary }); len(problems) == 0 && i >= 0 {
@@ -147,14 +138,12 @@ func (o *overview) balancing() (human.Mark, error) {
 	case setup.Stopped:
 		return human.Mark{Text: "stopped: iwx-lb start", Level: human.Warn}, nil
 	}
-	limited, cancel := fault.WithTimeout(o.ctx, askLimit, "asking the load balancer")
-	defer cancel()
-	list, err := balancer.Conditions(limited, o.Server)
-	list = append(list, lists.Filter(o.conditions, func(c condition.Condition) bool {
-		return c.Kind == condition.KindClientAddress || c.Kind == condition.KindVirtualHost
-	})...)
 	vips := lists.Map(setup.Addrs(), netip.Addr.String)
-	return withWorst(human.Count(len(setup.Policies), "service", "services")+" at "+human.JoinAtMost(vips, 2), list), fault.ExplainTimeout(limited, err)
+	text := human.Count(len(setup.Policies), "service", "services") + " at " + human.JoinAtMost(vips, 2)
+	if o.isUnchecked("balancer") {
+		return unknown(text), nil
+	}
+	return o.judge(text, condition.KindEngine, condition.KindPool, condition.KindClientAddress, condition.KindVirtualHost), nil
 }
 
 func (o *overview) sites(n int) human.Mark {
@@ -182,21 +171,14 @@ func (o *overview) databases(n int) human.Mark {
 	if o.Config.Database.Server == "" {
 		return o.notSetUp("", "iwx-cluster-setup enable database")
 	}
-	ctx, cancel := context.WithTimeout(o.ctx, askLimit)
-	defer cancel()
 	text := human.Count(n, "database", "databases") + " on " + o.Config.Database.Server
-	slow := human.Mark{Text: text + ": slow to respond", Level: human.Warn}
-	if o.slowAudit {
-		return slow
+	switch {
+	case o.outage != nil:
+		return human.Mark{Text: text + ": " + o.outage.Condition.Detail, Level: human.Bad}
+	case o.isUnchecked("databases"):
+		return unknown(text)
 	}
-	switch err := cmp.Or(database.CheckWritable(ctx, o.Server), o.unaudited); {
-	case err == nil:
-		return o.judge(text, condition.KindDatabases)
-	case ctx.Err() != nil:
-		return slow
-	default:
-		return human.Mark{Text: text + ": " + fault.Message(err), Level: human.Bad}
-	}
+	return o.judge(text, condition.KindDatabases)
 }
 
 func (o *overview) mail() (human.Mark, error) {
@@ -204,11 +186,15 @@ func (o *overview) mail() (human.Mark, error) {
 	if domains == 0 {
 		return o.notSetUp("mail", "iwx-mail domain add DOMAIN"), err
 	}
+	text := human.Count(accounts, "mailbox", "mailboxes") + " in " + human.Count(domains, "domain", "domains")
+	if o.isUnchecked("mail") {
+		return unknown(text), err
+	}
 	list := slices.DeleteFunc(slices.Clone(o.conditions), func(c condition.Condition) bool {
 		return !strings.Contains(c.Kind, "mail") && c.Kind != condition.KindSmartHost && !condition.StoppedMailService.Matches(c) &&
 			!(c.Kind == condition.KindProfile && strings.HasPrefix(c.Item, "mail "))
 	})
-	return withWorst(human.Count(accounts, "mailbox", "mailboxes")+" in "+human.Count(domains, "domain", "domains"), list), err
+	return withWorst(text, list), err
 }
 
 func (o *overview) backups() human.Mark {

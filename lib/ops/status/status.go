@@ -1,12 +1,12 @@
 // Package status finds out what needs attention, for iwx-cluster-setup status, the alerts and the metrics. It changes
 // nothing.
 //
-// Inspect collects the conditions of one server, Conditions adds those of the nodes and the balancer, and OverviewOf
-// sums them up in a line for each part of the cluster. Package condition declares their kinds, and checks.go lists
-// where they come from.
+// Inspect collects the conditions, which on the manager are those of the whole cluster, and OverviewOf sums them up in a
+// line for each part of it. Package condition declares their kinds, and checks.go lists where they come from.
 package status
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -23,9 +23,9 @@ import (
 	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/converge/storage"
+	"iwx/lib/database/replication"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
-	"iwx/lib/ops/balancer"
 	"iwx/lib/ops/setup"
 	"iwx/lib/state"
 	"iwx/lib/sys/conf"
@@ -37,7 +37,8 @@ import (
 
 // The limits of an inspection.
 const (
-	askLimit   = 1500 * time.Millisecond // the whole command answers within 2 s
+	askLimit   = 1500 * time.Millisecond // for a daemon, or the shares
+	hangLimit  = 8 * time.Second         // for the database server and the balancer, which are slow on a busy manager
 	backupLate = 48 * time.Hour          // for a daily backup
 )
 
@@ -45,6 +46,7 @@ const (
 type Status struct {
 	Own      []condition.Condition // of this server, without its name
 	Nodes    []nodestatus.Row      // on the manager
+	Pools    []condition.Condition // on the manager: those of the load balancer
 	Heard    time.Time             // on a node: the manager's last answer
 	Expires  time.Time             // this server's certificate
 	Position uint64
@@ -56,8 +58,14 @@ type Status struct {
 	Exports  any // what a manager exports
 	Uses     prereq.Usage
 
-	unaudited error // why the sites' databases could not be checked
-	slowAudit bool  // that has timed out
+	outage       *replication.Outage // nil while the database server accepts writes
+	failedChecks []string            // their names
+}
+
+// All returns the one list from which the verdict, the exit status, the alerts and the metrics come. The conditions of this
+// server have no node.
+func (s *Status) All() []condition.Condition {
+	return slices.Concat(s.Own, nodestatus.All(s.Nodes), s.Pools)
 }
 
 // Concerns reports whether advice is about something that the cluster uses. Scripts get all advice regardless.
@@ -75,23 +83,19 @@ type inspection struct {
 	Status
 	document converge.Document // this server's profile
 	self     nodestatus.Row    // on a node
+
+	databaseWatch *replication.Watch // the alerter's, which remembers earlier inspections; otherwise nil
 }
 
-// Inspect checks a server that is set up. It reloads server.Config.
+// Inspect checks a server that is set up. It reloads server.Config, and only fails if ctx ends.
 func Inspect(ctx context.Context, server *local.Server) (*Status, error) {
-	r := &inspection{Host: setup.Wrap(ctx, server)}
-	return &r.Status, r.collect()
+	return inspect(ctx, server, nil)
 }
 
-// Conditions returns all conditions of the cluster that its manager knows, for alerts and metrics: those that
-// iwx-cluster-setup status and iwx-lb status show. The manager's own have no node. It reloads server.Config.
-func Conditions(ctx context.Context, server *local.Server) (*Status, []condition.Condition, error) {
-	status, err := Inspect(ctx, server)
-	if err != nil {
-		return nil, nil, err
-	}
-	balancing, err := balancer.Conditions(ctx, server)
-	return status, slices.Concat(status.Own, nodestatus.All(status.Nodes), balancing), err
+func inspect(ctx context.Context, server *local.Server, databaseWatch *replication.Watch) (*Status, error) {
+	r := &inspection{Host: setup.Wrap(ctx, server), databaseWatch: databaseWatch}
+	r.run(r.checks())
+	return &r.Status, ctx.Err()
 }
 
 // add adds a condition of this server.
@@ -171,8 +175,8 @@ func (r *inspection) reportAlerts() error {
 	return nil
 }
 
-// readCluster reads this server's certificate, its profile and its position in the log, and the status of the nodes.
-func (r *inspection) readCluster() error {
+// readProfile reads this server's certificate and its profile.
+func (r *inspection) readProfile() error {
 	if cert, err := r.Keys.Certificate(); err == nil {
 		r.Expires = cert.Leaf.NotAfter
 	}
@@ -181,17 +185,21 @@ func (r *inspection) readCluster() error {
 		return err
 	}
 	r.Profile, r.document = saved.Latest(), saved.Desired.Document
+	return nil
+}
+
+// readNodes reads the status of the nodes, and this server's position in the log.
+func (r *inspection) readNodes() error {
 	rows, err := nodestatus.Collect(r.Ctx, r.Server)
-	if err != nil {
-		return err
+	if r.IsManager() {
+		last, lastErr := r.Store.LastEntry(r.Ctx)
+		r.Position, r.Head, r.Nodes = last, last, rows
+		return cmp.Or(err, lastErr)
 	}
-	if !r.IsManager() {
+	if len(rows) > 0 {
 		r.self = rows[0]
 		r.Position, r.Head = min(r.self.Status.Done, r.self.Last), r.self.Last
-		return nil
 	}
-	last, err := r.Store.LastEntry(r.Ctx)
-	r.Position, r.Head, r.Nodes = last, last, rows
 	return err
 }
 
@@ -290,8 +298,8 @@ func (r *inspection) reportExports() {
 		return
 	}
 	paths := lists.Map(exports, func(e storage.Export) string { return e.Path })
-	r.Exports = human.Mark{Text: strings.Join(paths, " ") + " to " + human.Count(exports[0].Clients, "node", "nodes"), Level: human.Good}
-	if exports[0].Clients == 0 {
+	r.Exports = human.Mark{Text: strings.Join(paths, " ") + " to " + human.Count(len(exports[0].Clients), "node", "nodes"), Level: human.Good}
+	if len(exports[0].Clients) == 0 {
 		return
 	}
 	// The kernel's NFS server works if it has threads, nfsd(7).
@@ -307,8 +315,10 @@ func (r *inspection) reportExports() {
 	}
 	table := storage.ParseTable(string(text))
 	for _, e := range exports {
-		if len(table[e.Path]) != e.Clients {
-			r.add(condition.KindStorage, "not exported", condition.Failed, fmt.Sprintf("%s is exported to %d of %s", e.Path, len(table[e.Path]), human.Count(e.Clients, "node", "nodes")), "iwx-cluster-setup profile")
+		served := len(e.Clients) - len(table.Unserved(r.Ctx, e.Path, e.Clients))
+		if served < len(e.Clients) {
+			detail := fmt.Sprintf("%s is exported to %d of %s", e.Path, served, human.Count(len(e.Clients), "node", "nodes"))
+			r.add(condition.KindStorage, "not exported", condition.Failed, detail, "iwx-cluster-setup profile")
 		}
 	}
 }

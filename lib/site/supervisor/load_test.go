@@ -17,7 +17,7 @@ func TestOnlyFrequentEvictionsAreReported(t *testing.T) {
 			s.countEviction()
 		}
 		var r site.Report
-		if s.Report(&r); r.Evicting != want || r.Failing != nil {
+		if s.IsEvicting() != want || s.Notices() != nil {
 			t.Errorf("with a stop every %v, the report is %+v", every, r)
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/wait"
 )
@@ -31,7 +30,7 @@ const (
 	NotStarted = "start"    // the last start of the web application has failed
 
 	// This one is about the whole server, and has no domain.
-	Evicting = "evicting" // see site.Report
+	Evicting = "evicting" // see IsEvicting
 )
 
 // NoticeLasts is how long a notice is reported after the last time that it applied.
@@ -69,21 +68,5 @@ func (u Units) Notices() (list []Notice) {
 	return list
 }
 
-// Report adds the current notices to a server's report.
-func (u Units) Report(r *site.Report) {
-	r.Evicting = u.Noted(Evicting, "", NoticeLasts) != ""
-	for _, n := range u.Notices() {
-		list := &r.Failing
-		switch n.Kind {
-		case Overloaded:
-			list = &r.Busy
-		case Crowded:
-			list = &r.Crowded
-		case AtMemory, AtCPU, AtTasks:
-			list = &r.Limited
-		}
-		if len(*list) < site.MaxDrifts {
-			*list = append(*list, site.Drift{Domain: n.Domain, Description: n.Text})
-		}
-	}
-}
+// IsEvicting reports whether this server keeps stopping sites for lack of memory.
+func (u Units) IsEvicting() bool { return u.Noted(Evicting, "", NoticeLasts) != "" }

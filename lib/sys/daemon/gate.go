@@ -89,7 +89,7 @@ func (g *Gate) While(ctx context.Context, needed Need, run func(context.Context)
 func (g *Gate) Repeat(ctx context.Context, log *slog.Logger, failure string, needed Need, pause Pause, do func(context.Context) error) error {
 	for ctx.Err() == nil {
 		wasNeeded := needed()
-		err := Try(ctx, log, failure, do)
+		err := Round(ctx, log, failure, do)
 		if !wasNeeded && err == nil {
 			_ = g.await(ctx, needed)
 			continue

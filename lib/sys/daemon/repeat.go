@@ -18,9 +18,28 @@ func Try(ctx context.Context, log *slog.Logger, failure string, do func(context.
 	return err
 }
 
-// Repeat calls Try at once, and again after each pause. It returns nil when ctx ends.
+// Recorder runs one round of work and records its result. failure is as for Try.
+type Recorder func(failure string, run func() error) error
+
+type recorderKey struct{}
+
+// WithRecorder returns a context whose rounds run through record.
+func WithRecorder(ctx context.Context, record Recorder) context.Context {
+	return context.WithValue(ctx, recorderKey{}, record)
+}
+
+// Round is Try for work that is repeated until it succeeds, so that a lasting failure is reported; see WithRecorder.
+func Round(ctx context.Context, log *slog.Logger, failure string, do func(context.Context) error) error {
+	record, isRecorded := ctx.Value(recorderKey{}).(Recorder)
+	if !isRecorded {
+		return Try(ctx, log, failure, do)
+	}
+	return record(failure, func() error { return Try(ctx, log, failure, do) })
+}
+
+// Repeat calls Round at once, and again after each pause. It returns nil when ctx ends.
 func Repeat(ctx context.Context, log *slog.Logger, failure string, pause Pause, do func(context.Context) error) error {
-	for wait.Sleep(ctx, pause(Try(ctx, log, failure, do))) == nil {
+	for wait.Sleep(ctx, pause(Round(ctx, log, failure, do))) == nil {
 	}
 	return nil
 }

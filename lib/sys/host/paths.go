@@ -53,9 +53,7 @@ type Paths struct {
 	PathTests     string // the results of the last test of the visitors' paths
 	EngineOpen    string // exists until an administrator chooses an engine or starts balancing
 	SelfTest      string // the latest result of this server's self-test
-	BlockFaults   string // lists the virtual hosts that the balancer's visitors cannot reach
-	WebSilent     string // says why, while the web server of the sites does not answer
-	Services      string // lists the services that are down
+	Conditions    string // a copy of the daemon's board
 	DaemonAlerted string // exists from the alert about a failing iwx-queued until that runs steadily again
 	SelfTestOut   string // the services that its self-test keeps it out of, for the health endpoint
 	NoDatabase    string // lists the new nodes for which the sites have no database accounts yet
@@ -148,9 +146,7 @@ func pathsAt(root string) Paths {
 		PathTests:     at("var/lib/iwx/paths.json"),
 		EngineOpen:    at("var/lib/iwx/engine-open"),
 		SelfTest:      at("run/iwx/self-test.json"),
-		BlockFaults:   at("run/iwx/virtual-hosts.json"),
-		WebSilent:     at("run/iwx/web-silent.json"),
-		Services:      at("run/iwx/services.json"),
+		Conditions:    at("run/iwx/conditions.json"),
 		DaemonAlerted: at("run/iwx/daemon-alerted"),
 		SelfTestOut:   at("run/iwx/self-test-out.json"),
 		NoDatabase:    at("run/iwx/no-database"),

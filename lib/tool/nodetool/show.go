@@ -124,8 +124,9 @@ func (v *statusVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	// The manager has no row, but it serves the sites as the nodes do.
-	if web := nodestatus.SilentWeb(server.Paths); web.Why != "" {
-		c.Warnf("on the manager, %s", web.Why)
+	own, _ := server.Conditions() // iwx-cluster-setup status reports the error.
+	if at := slices.IndexFunc(own, condition.SilentWebServer.Matches); at >= 0 {
+		c.Warnf("on the manager, %s", own[at].Detail)
 		c.Hint("iwx-cluster-setup status")
 		return cli.Exit(fault.Unhealthy)
 	}

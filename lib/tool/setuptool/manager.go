@@ -38,6 +38,9 @@ func (v *managerVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if here.Lost != nil {
+		return here.Lost
+	}
 	id, err := v.identity(here)
 	if err != nil {
 		return err

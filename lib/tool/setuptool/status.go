@@ -28,7 +28,7 @@ type statusPage struct {
 	*status.Status
 	id   cluster.Identity      // empty if this server is not set up
 	role string                // "manager", "node", "none" or "unfinished"
-	all  []condition.Condition // of this server, and those of its nodes that need attention
+	all  []condition.Condition // of this server, and those of its nodes and pools that need attention
 
 	managerName, managerPlace string // on a node; the name is "" if unknown
 
@@ -55,7 +55,7 @@ func (v *statusVerb) Run(c *cli.Context) error {
 			return err
 		}
 	}
-	r.all = slices.Concat(r.Own, condition.NeedingAttention(nodestatus.All(r.Nodes)))
+	r.all = slices.Concat(r.Own, condition.NeedingAttention(r.All()[len(r.Own):]))
 	if r.id.Role == cluster.RoleManager {
 		r.overview = sync.OnceValue(func() *status.Overview { return status.OverviewOf(c, here.Server, r.Status) })
 	}
@@ -88,8 +88,6 @@ func (r *statusPage) summary(now time.Time) []human.Mark {
 	switch {
 	case r.id.ClusterName == "":
 		verdict, lines = r.Own[0].Detail, nil
-	case lines == nil && r.overview != nil && r.overview().Failing() != nil: // the released exit codes ignore these
-		verdict += ": needs attention: " + strings.Join(r.overview().Failing(), ", ")
 	case lines == nil:
 		verdict += ": all is well"
 	default:
@@ -99,7 +97,7 @@ func (r *statusPage) summary(now time.Time) []human.Mark {
 		const scope = "  note: this covers only this server; for the cluster, run it on the manager, at "
 		lines = append(lines, human.Mark{Text: scope + r.managerPlace})
 	}
-	for _, c := range slices.Concat(r.Own, nodestatus.All(r.Nodes)) {
+	for _, c := range r.All() {
 		if c.Advice && r.Concerns(c) {
 			lines = append(lines, human.Mark{Text: "  note: " + c.Describe(now)})
 		}

@@ -89,7 +89,8 @@ func (v *checkVerb) askNode(c *cli.Context, server *local.Server) (domain string
 			"run this on the manager, at %s", server.ManagerPlace())
 	}
 	inspector := &drift.Inspector{Server: server, Now: c.Now, Wait: v.Within}
-	return domain, []sitecheck.Answer{{Server: identity.Name, Report: inspector.Inspect(c)}}, nil
+	report, warnings := inspector.Inspect(c)
+	return domain, []sitecheck.Answer{{Server: identity.Name, Report: report, Warnings: warnings}}, nil
 }
 
 // siteHere returns the domain of the site that has this domain or alias on this node.

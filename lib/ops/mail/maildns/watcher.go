@@ -79,7 +79,7 @@ func (w *Watcher) Notice() {
 func (w *Watcher) Run(ctx context.Context) error {
 	for stale := true; ; {
 		if stale {
-			stale = daemon.Try(ctx, w.log, "cannot read the mail domains", w.load) != nil
+			stale = daemon.Round(ctx, w.log, "cannot read the mail domains", w.load) != nil
 		}
 		next, pause := w.next(), wait.Long
 		if stale {
@@ -96,7 +96,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 			continue
 		}
 		next.due = w.server.Now().Add(retryAfter)
-		_ = daemon.Try(ctx, w.log, "cannot record where a domain's mail goes", func(ctx context.Context) error { return w.lookUp(ctx, next) })
+		_ = daemon.Round(ctx, w.log, "cannot record where a domain's mail goes", func(ctx context.Context) error { return w.lookUp(ctx, next) })
 	}
 }
 

@@ -28,7 +28,7 @@ func (m *Meter) Run(ctx context.Context) error {
 	}
 	var last host.Filesystem
 	for filled := false; ctx.Err() == nil; filled = Await(ctx, m.Server.Latest(), &last, every) {
-		_ = daemon.Try(ctx, m.Log, "cannot measure the disk usage of sites", func(ctx context.Context) error {
+		_ = daemon.Round(ctx, m.Log, "cannot measure the disk usage of sites", func(ctx context.Context) error {
 			here := m.Server.Latest()
 			due := Read(here).Due(m.Server.Now())
 			_, err := input.Wait(ctx, func() (none struct{}, _ error) { // the share may hang

@@ -20,6 +20,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/preflight/siteprobes"
+	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/local"
@@ -51,19 +52,19 @@ type Inspector struct {
 }
 
 // Inspect checks the sites while nobody else changes them. If it cannot check something, the report
-// has an Error.
-func (i *Inspector) Inspect(ctx context.Context) *site.Report {
-	r := &site.Report{}
+// has an Error. warnings are about the sites that are as they were set up, and still do not work well.
+func (i *Inspector) Inspect(ctx context.Context) (r *site.Report, warnings []condition.Condition) {
+	r, warnings = &site.Report{}, Notices(i.Server.Root)
 	lock, err := daemon.WaitLock(ctx, i.Server.SiteLock, cmp.Or(i.Wait, desired.LockWait), "changing sites")
 	if err != nil {
 		r.Fail(err)
-		return r
+		return r, warnings
 	}
 	defer lock.Close()
 	here, err := i.Server.Store.SitesHere(ctx)
 	if err != nil {
 		r.Fail(err)
-		return r
+		return r, warnings
 	}
 
 	// Changes of sites have to wait meanwhile, so limit the time. On a busy server, each home on
@@ -71,13 +72,14 @@ func (i *Inspector) Inspect(ctx context.Context) *site.Report {
 	limit := 20*time.Second + time.Duration(len(here))*100*time.Millisecond
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	warnings = append(warnings, unreachableTargets(ctx, i.Server.Root, state.Specs(here))...)
 	if err := i.inspect(ctx, r, here); err != nil {
 		if ctx.Err() != nil {
 			err = fault.New(fault.TimedOut, "checking the sites took longer than %s", limit.Round(time.Second))
 		}
 		r.Fail(err)
 	}
-	return r
+	return r, warnings
 }
 
 // inspect compares this server with here, the sites that it has applied, and adds each difference to the
@@ -112,9 +114,6 @@ func (i *Inspector) inspect(ctx context.Context, r *site.Report, here []state.Si
 	units := unit.On(i.Server.Root, nil)
 	r.PHP, r.NoLimits = phpfpm.Installed(i.Server.Root), !units.HasSystemd()
 	r.NoVarnish = !unit.HasVarnish()
-	units.Report(r)
-	r.Failing = append(r.Failing, unreachableTargets(ctx, i.Server.Root, specs)...)
-	r.Failing = r.Failing[:min(len(r.Failing), site.MaxDrifts)]
 	if why := units.WhyUncached(specs); why != "" {
 		r.Add(site.Drift{Description: why, NotFixedBySync: true})
 	}

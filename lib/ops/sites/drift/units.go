@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"iwx/lib/condition"
 	"iwx/lib/site"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/unit"
@@ -29,8 +30,8 @@ func unitDifferences(units unit.Units, web *vhost.Server, spec *site.Spec, share
 	return []string{web.Difference(spec.Domain, web.ThroughMount(spec.VHost, spec.Dir))}
 }
 
-// unreachableTargets returns a fault for each site whose proxy target accepts no connection on this server.
-func unreachableTargets(ctx context.Context, root string, specs []site.Spec) (list []site.Drift) {
+// unreachableTargets returns a warning for each site whose proxy target accepts no connection on this server.
+func unreachableTargets(ctx context.Context, root string, specs []site.Spec) (list []condition.Condition) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	results := panics.Each(len(specs), len(specs), func(i int) error {
@@ -42,7 +43,7 @@ func unreachableTargets(ctx context.Context, root string, specs []site.Spec) (li
 	})
 	for i, err := range results {
 		if err != nil {
-			list = append(list, site.Drift{Domain: specs[i].Domain, Description: "its application at " + specs[i].Proxy + " cannot be reached: " + err.Error()})
+			list = append(list, failingSite(specs[i].Domain, "its application at "+specs[i].Proxy+" cannot be reached: "+err.Error()))
 		}
 	}
 	return list

@@ -3,11 +3,13 @@ package drift
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/replay"
+	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/local"
 	"iwx/lib/site"
@@ -41,6 +43,8 @@ type Watcher struct {
 	cache     atomic.Value // site.CacheCounts
 	failures  int          // the number of checks in a row that have failed
 	since     time.Time    // when the number of faults last changed
+
+	hasFailingSite bool // the last check has found a site whose program fails
 }
 
 // Init prepares the watcher for use, and returns it.
@@ -110,13 +114,20 @@ func (w *Watcher) Once(ctx context.Context) {
 	}
 	asked := w.asked.Load()
 	var report *site.Report
-	err := panics.Try(w.Log, "site check", func() error { report = w.inspector.Inspect(ctx); return nil })
+	var warnings []condition.Condition
+	err := panics.Try(w.Log, "site check", func() error {
+		report, warnings = w.inspector.Inspect(ctx)
+		return nil
+	})
 	if err != nil {
 		report = &site.Report{Error: err.Error()}
 	}
 	if ctx.Err() != nil {
 		return
 	}
+	// The warnings go first, so that a status which answers a request has them.
+	w.Server.Board.Set("sites", warnings)
+	w.hasFailingSite = slices.ContainsFunc(warnings, func(c condition.Condition) bool { return c.State == stateFailing })
 	report.Seen = asked
 	previous, current := w.report.Swap(report), report
 	w.failures++
@@ -165,7 +176,7 @@ func (w *Watcher) wait(ctx context.Context, before signs) bool {
 			if isCheckDue(report, w.failures, w.Replayer.Status().Done, ago) || now.outdate(report, before) {
 				return true
 			}
-			if isRecheckDue(report, checkedAt.Sub(w.since), ago) {
+			if isRecheckDue(report, checkedAt.Sub(w.since), ago) || w.hasFailingSite && ago >= inspectRetry {
 				return true
 			}
 		}
@@ -178,7 +189,7 @@ func isCheckDue(r *site.Report, failures int, done uint64, ago time.Duration) bo
 	if failures > 0 && failures <= quickRetries {
 		return true
 	}
-	return r.Count() > 0 && r.Done != done || (r.Error != "" || len(r.Failing) > 0) && ago >= inspectRetry
+	return r.Count() > 0 && r.Done != done || r.Error != "" && ago >= inspectRetry
 }
 
 // isRecheckDue reports whether faults should be checked again although nothing is known to have changed. Those that

@@ -58,7 +58,7 @@ func (r *Reloader) Run(ctx context.Context) error {
 			r.Turns.Take(ctx, *ended)
 		}
 		var next time.Duration
-		err := daemon.Try(ctx, r.Log, "cannot perform the requested reloads", func(ctx context.Context) (err error) {
+		err := daemon.Round(ctx, r.Log, "cannot perform the requested reloads", func(ctx context.Context) (err error) {
 			next, err = r.Limiter().ReloadDue(ctx, func(done state.Reload) {
 				if done.Error != "" {
 					r.Log.Error("a reload failed", "program", done.Name, "error", done.Error)

@@ -25,9 +25,10 @@ import (
 // Answer is a server's report about its sites.
 type Answer struct {
 	Server          string
-	Node            *cluster.Node        // nil for this server
-	Report          *site.Report         // nil if there is no present one
-	ServerCondition *condition.Condition // of the whole server; nil if that is ok
+	Node            *cluster.Node         // nil for this server
+	Report          *site.Report          // nil if there is no present one
+	Warnings        []condition.Condition // that came with the report
+	ServerCondition *condition.Condition  // of the whole server; nil if that is ok
 
 	settings []condition.Condition // of what only the manager knows, see AddSettings
 }
@@ -40,6 +41,10 @@ const stateBehind = "behind"
 // themselves.
 func (a *Answer) Conditions(onManager bool) []condition.Condition {
 	list := nodestatus.Sites(a.Report, onManager)
+	if warnings := condition.NeedingAttention(a.Warnings); len(warnings) > 0 {
+		list = slices.DeleteFunc(list, func(c condition.Condition) bool { return c.Severity == condition.OK })
+		list = append(list, warnings...)
+	}
 	if a.ServerCondition != nil {
 		list = slices.DeleteFunc(list, func(c condition.Condition) bool { return c.Severity == condition.OK })
 		for i := range list {
@@ -140,7 +145,8 @@ func Ask(ctx context.Context, server *local.Server, targets *Servers, timeout ti
 	nodes, s.number, err = await.Reports(ctx, server, targets.IDs(), timeout, func() {
 		if targets.Manager {
 			inspector := &drift.Inspector{Server: server, Now: server.Now, Wait: timeout}
-			list = append(list, Answer{Server: server.Identity.Name, Report: inspector.Inspect(ctx)})
+			report, warnings := inspector.Inspect(ctx)
+			list = append(list, Answer{Server: server.Identity.Name, Report: report, Warnings: warnings})
 		}
 	})
 	if err != nil {
@@ -185,6 +191,7 @@ func (s *survey) judge(n *cluster.Node) Answer {
 		setWhole("unknown", condition.Unknown, "iwx-site check --timeout 1m", "it did not respond within %s", human.Duration(s.timeout))
 	default:
 		a.Report = r
+		a.Warnings = lists.Filter(nodestatus.Reported(n), condition.Pattern{Kind: condition.KindSites}.Matches)
 		switch {
 		case r.Error != "":
 		case r.Done < s.last:

@@ -9,7 +9,7 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
-	"iwx/lib/site"
+	"iwx/lib/ops/sites/drift"
 	"iwx/lib/site/crontab"
 	"iwx/lib/site/job"
 	"iwx/lib/site/unit"
@@ -63,23 +63,18 @@ func HeldJobConditions(ctx context.Context, server *local.Server) ([]condition.C
 // UnitConditions returns what has recently gone wrong with the programs that the manager runs for sites. The nodes send
 // the same with the check of their sites.
 func UnitConditions(_ context.Context, server *local.Server) ([]condition.Condition, error) {
-	return nodestatus.Sites(ownNotices(server), true), nil
-}
-
-func ownNotices(server *local.Server) *site.Report {
-	var notices site.Report
-	unit.On(server.Root, nil).Report(&notices)
-	return &notices
+	return condition.NeedingAttention(drift.Notices(server.Root)), nil
 }
 
 // MemoryConditions advises the scheduler "site" if the manager or some of the nodes lack the memory to run all sites.
 func MemoryConditions(ctx context.Context, server *local.Server, nodes []nodestatus.Row) ([]condition.Condition, error) {
 	var crowded []string
-	if ownNotices(server).Evicting {
+	if unit.On(server.Root, nil).IsEvicting() {
 		crowded = append(crowded, server.Identity.Name)
 	}
+	isShortOfMemory := condition.Pattern{Kind: condition.KindSites, States: []string{drift.ShortOfMemory}}.Matches
 	for i := range nodes {
-		if report := nodes[i].Status.Sites; report != nil && report.Evicting {
+		if slices.ContainsFunc(nodes[i].Conditions, isShortOfMemory) {
 			crowded = append(crowded, nodes[i].Name)
 		}
 	}
@@ -99,7 +94,7 @@ func MemoryConditions(ctx context.Context, server *local.Server, nodes []nodesta
 		command = "iwx-lb engine haproxy; " + command
 	}
 	return []condition.Condition{{
-		Kind: condition.KindSites, State: "short of memory", Advice: true,
+		Kind: condition.KindSites, State: drift.ShortOfMemory, Advice: true,
 		Detail: "sites keep being stopped for lack of memory on " + strings.Join(crowded, ", ") +
 			"; to run each site on one server instead of all: " + command,
 	}}, nil

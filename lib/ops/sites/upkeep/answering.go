@@ -2,14 +2,12 @@ package upkeep
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"time"
 
+	"iwx/lib/condition"
 	"iwx/lib/local"
-	"iwx/lib/site"
 	"iwx/lib/site/vhost"
-	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
@@ -18,37 +16,34 @@ import (
 const probeEvery = time.Minute
 
 // WebWatcher notices that the web server of the sites has stopped answering. Unlike the self-test, it needs no balancer.
-// It keeps the reason in the file WebSilent, from which the status and a node's report take it.
 type WebWatcher struct {
-	Server  *local.Server
-	Log     *slog.Logger
-	Changed func() // is called when the file has changed; may be nil
+	Server *local.Server
 
 	backlog bool // at the previous check
 	probed  time.Time
 	silent  time.Time // the start of the first probe that failed; zero after a success
 }
 
-// Check probes the web server if that is due. The daemon calls it every second.
-func (w *WebWatcher) Check(ctx context.Context) error {
+// Find implements board.Find. It is called every second, and probes the web server only if that is due.
+func (w *WebWatcher) Find(ctx context.Context, last []condition.Condition) ([]condition.Condition, error) {
 	now := w.Server.Now()
 	if w.probed.IsZero() {
 		w.probed = now
 	}
-	noted := atomicfile.Exists(w.Server.WebSilent)
-	due := noted || !w.silent.IsZero() || wait.Since(w.probed, now) >= probeEvery
+	isReported := len(last) > 0
+	due := isReported || !w.silent.IsZero() || wait.Since(w.probed, now) >= probeEvery
 	servers := lists.Filter(vhost.Find(w.Server.Root), (*vhost.Server).HasSites)
 	hadBacklog := w.backlog
 	w.backlog = slices.ContainsFunc(servers, (*vhost.Server).HasBacklog)
 	lasting := hadBacklog && w.backlog // Every reload causes a brief one.
 	if !due && !lasting {
-		return nil
+		return nil, nil
 	}
 	w.probed = now
 	for _, web := range servers {
 		why, err := web.Probe(ctx)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if why == "" {
 			continue
@@ -56,24 +51,14 @@ func (w *WebWatcher) Check(ctx context.Context) error {
 		if w.silent.IsZero() {
 			w.silent = now
 		}
-		if noted || wait.Ago(w.silent, w.Server.Now()) < web.LongestPause() {
-			return nil
+		if !isReported && wait.Ago(w.silent, w.Server.Now()) < web.LongestPause() {
+			return nil, nil
 		}
-		w.Log.Error("the web server does not answer", "error", why)
-		defer w.announce()
-		return atomicfile.WriteJSON(w.Server.WebSilent, site.SilentWeb{Name: web.Name, Why: why})
+		return []condition.Condition{{
+			Kind: condition.KindWebServer, State: "does not answer", Severity: condition.Failed, Detail: why,
+			Hint: "on {node}, check its error log, then run: systemctl restart " + web.Name,
+		}}, nil
 	}
 	w.silent = time.Time{}
-	if !noted {
-		return nil
-	}
-	w.Log.Info("the web server answers again")
-	defer w.announce()
-	return atomicfile.Remove(w.Server.WebSilent)
-}
-
-func (w *WebWatcher) announce() {
-	if w.Changed != nil {
-		w.Changed()
-	}
+	return nil, nil
 }

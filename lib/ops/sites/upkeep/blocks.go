@@ -3,19 +3,18 @@ package upkeep
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"net/netip"
-	"slices"
 	"strings"
 	"time"
 
+	"iwx/lib/condition"
 	"iwx/lib/local"
-	"iwx/lib/nodestatus"
 	"iwx/lib/site"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/filewatch"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -28,13 +27,10 @@ const (
 	restFactor = 10
 )
 
-// BlockWatcher finds the virtual hosts that the balancer's visitors cannot reach. It keeps them in the file
-// BlockFaults, from which the status and a node's report take them.
+// BlockWatcher finds the virtual hosts that the balancer's visitors cannot reach.
 type BlockWatcher struct {
 	Server   *local.Server
-	Log      *slog.Logger
 	Arrivals func() []netip.AddrPort // see desired.Cluster.Arrivals
-	Changed  func()                  // is called when the file has changed; may be nil
 
 	sources  []string // of the last review
 	stamp    string   // of its arrivals and its sources
@@ -47,29 +43,29 @@ type BlockWatcher struct {
 	stamped      time.Time // when sourcesStamp was taken
 }
 
-// Check reviews the web server's configuration if that or the balancer has changed.
-func (w *BlockWatcher) Check(ctx context.Context) error {
+// Find implements board.Find. It reviews the web server's configuration if that or the balancer has changed.
+func (w *BlockWatcher) Find(ctx context.Context, last []condition.Condition) ([]condition.Condition, error) {
 	arrivals := w.Arrivals()
 	if len(arrivals) == 0 {
 		w.stamp = ""
-		return w.record(nil)
+		return nil, nil
 	}
 	began, stamp := w.Server.Now(), w.stampOf(arrivals)
 	rested := wait.Since(w.ended, began)
 	due := stamp != w.stamp || w.rejected && rested >= rejectedEvery
 	if !due || rested < restFactor*w.took {
-		return nil
+		return last, nil
 	}
 
 	all, isStable := ReviewBlocks(ctx, w.Server, arrivals)
 	if !isStable {
-		return nil
+		return last, nil
 	}
 	w.ended = w.Server.Now()
 	w.took = wait.Since(began, w.ended)
 	w.stamped = time.Time{} // An event may still be on its way.
 	if ctx.Err() != nil || w.stampOf(arrivals) != stamp {
-		return nil // The review may have seen half of a change.
+		return last, nil // The review may have seen half of a change.
 	}
 	// With other sources, the stamp no longer matches, so the next call reviews again and knows that they were stable.
 	w.sources, w.stamp, w.rejected = all.Sources, stamp, all.Rejected
@@ -79,7 +75,7 @@ func (w *BlockWatcher) Check(ctx context.Context) error {
 	}
 	w.watch.Add(w.sources...)
 	w.stamped = time.Time{}
-	return w.record(all.Faults)
+	return lists.Map(all.Faults, blockCondition), nil
 }
 
 // ReviewBlocks reviews the web servers that are in use. isStable is false if iwx was changing one of them meanwhile.
@@ -120,22 +116,9 @@ func (w *BlockWatcher) stampOf(arrivals []netip.AddrPort) string {
 	return fmt.Sprintln(arrivals) + w.sourcesStamp
 }
 
-// record stores the faults, unless the file has them already.
-func (w *BlockWatcher) record(faults []site.BlockFault) error {
-	known := nodestatus.BlockFaults(w.Server.Paths)
-	if slices.Equal(faults, known) {
-		return nil
+func blockCondition(f site.BlockFault) condition.Condition {
+	return condition.Condition{
+		Kind: condition.KindVirtualHost, Item: f.Block, State: f.State, Severity: condition.Warning, Detail: f.Detail,
+		Hint: "on {nodes}, " + f.Block + ": " + f.Change,
 	}
-	for _, f := range faults {
-		if !slices.Contains(known, f) {
-			w.Log.Warn("the balancer's visitors cannot reach a virtual host", "host", f.Block, "state", f.State, "change", f.Change)
-		}
-	}
-	if w.Changed != nil {
-		defer w.Changed()
-	}
-	if len(faults) == 0 {
-		return atomicfile.Remove(w.Server.BlockFaults)
-	}
-	return atomicfile.WriteJSON(w.Server.BlockFaults, faults)
 }

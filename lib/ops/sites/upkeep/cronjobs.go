@@ -65,7 +65,7 @@ func (j *CronJobs) Run(ctx context.Context) error {
 	var hadLease bool
 	seen := int64(-1) // the version of the state in the crontabs; -1: unknown
 	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; {
-		err := daemon.Try(ctx, j.Log, "cannot write the sites' crontabs", func(ctx context.Context) error {
+		err := daemon.Round(ctx, j.Log, "cannot write the sites' crontabs", func(ctx context.Context) error {
 			hasLease := job.ReadLease(j.Server.JobLease).Until > 0
 			current, err := version.Read(ctx)
 			if err != nil || seen >= 0 && hasLease == hadLease && (current == seen || !hasLease) {

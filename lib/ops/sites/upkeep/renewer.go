@@ -38,7 +38,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 	tries := wait.Backoff{First: time.Minute, Max: 15 * time.Minute}
 	for {
 		var pause time.Duration
-		err := daemon.Try(ctx, r.Log, "cannot renew site certificates", func(ctx context.Context) (err error) {
+		err := daemon.Round(ctx, r.Log, "cannot renew site certificates", func(ctx context.Context) (err error) {
 			if pause, err = r.untilRenewal(ctx); err != nil || pause > 0 {
 				return err
 			}
@@ -74,7 +74,7 @@ func (r *Renewer) Tidy(ctx context.Context) error {
 	const every = time.Hour
 	for wait.Sleep(ctx, wait.Jitter(every)) == nil {
 		deleted := false
-		_ = daemon.Try(ctx, r.Log, "cannot rotate the PHP logs", func(ctx context.Context) error {
+		_ = daemon.Round(ctx, r.Log, "cannot rotate the PHP logs", func(ctx context.Context) error {
 			rows, err := r.Server.Store.Sites(ctx)
 			if err != nil {
 				return err

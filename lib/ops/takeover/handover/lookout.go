@@ -44,8 +44,8 @@ type Lookout struct {
 func (l *Lookout) Run(ctx context.Context) error {
 	l.serving = true
 	for wait.Sleep(ctx, wait.Beat(replacedCheck)) == nil {
-		_ = daemon.Try(ctx, l.Log, "cannot check whether there is another manager", l.checkReplaced)
-		_ = daemon.Try(ctx, l.Log, "cannot check whether a switchover has failed", l.Role.retryUndo)
+		_ = daemon.Round(ctx, l.Log, "cannot check whether there is another manager", l.checkReplaced)
+		_ = daemon.Round(ctx, l.Log, "cannot check whether a switchover has failed", l.Role.retryUndo)
 		l.Role.endHold(ctx)
 	}
 	return nil

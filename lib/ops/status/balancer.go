@@ -1,7 +1,7 @@
 package status
 
 import (
-	"context"
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -10,26 +10,40 @@ import (
 	"iwx/lib/lb/health"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/ops/balancer/client"
+	"iwx/lib/sys/fault"
 )
+
+// reportBalancer reports the pools and the self-tests of all servers, from one report of iwx-lb daemon.
+func (r *inspection) reportBalancer() error {
+	ctx, cancel := fault.WithTimeout(r.Ctx, hangLimit, "asking iwx-lb daemon")
+	defer cancel()
+	b := &client.Balancing{Server: r.Server}
+	if err := b.Refresh(ctx); err != nil {
+		return err
+	}
+	if len(b.Setup.Policies) == 0 || b.Setup.Stopped {
+		r.Own = append(r.Own, client.SelfTests(r.Ctx, r.Server)...)
+		return nil
+	}
+	report, daemonOff, err := balancer.Report(ctx, b)
+	if err != nil {
+		return fault.Hint(fault.ExplainTimeout(ctx, err), "%s", cmp.Or(fault.HintOf(err), r.Balancer().HungHint()))
+	}
+	r.Pools = balancer.Conditions(b, &report, daemonOff)
+	r.Own = append(r.Own, client.Findings(report.Findings)...)
+	if !b.Setup.External {
+		r.reportClientAddresses(&b.Setup, &report)
+	}
+	return nil
+}
 
 // reportClientAddresses reports the web servers that get connections from iwx's HAProxy, but not through their relays.
 // A server whose relay fails gets none, which the balancer's own conditions report.
-func (r *inspection) reportClientAddresses() {
-	ctx, cancel := context.WithTimeout(r.Ctx, askLimit)
-	defer cancel()
-	b := &client.Balancing{Server: r.Server}
-	err := b.Refresh(ctx)
+func (r *inspection) reportClientAddresses(setup *lb.Setup, report *lb.Report) {
 	isProxied := func(p lb.Policy) bool {
-		return p.Check.Kind.Web() && b.Setup.Forwarding(&p) == lb.Proxy && !p.Check.Proxy
+		return p.Check.Kind.Web() && setup.Forwarding(&p) == lb.Proxy && !p.Check.Proxy
 	}
-	if err != nil || b.Setup.Stopped || b.Setup.External || !slices.ContainsFunc(b.Setup.Policies, isProxied) {
-		return
-	}
-	report, _, err := balancer.Report(ctx, b)
-	if err != nil {
-		return
-	}
-	for _, m := range balancer.Members(&report, nil) {
+	for _, m := range balancer.Members(report, nil) {
 		policy := &m.Service.Policy
 		if !isProxied(*policy) || m.Weight == 0 || m.Addr.Port() != policy.ServerPort {
 			continue
