@@ -69,7 +69,11 @@ func (s *Situation) balancerAction(incident *Incident) Action {
 			"iwx keeps visitors away from " + server + " until it recovers, and sends them to " + human.JoinAtMost(serving, 4) + ".",
 		}}
 	case incident.Effect == Partly && !incident.Cause.has(condition.FailedSelfTests) && !incident.Cause.has(condition.StoppedNFS):
-		return Action{Lines: []string{server + " still gets visitors."}, Hints: []string{"to keep them away: iwx-lb drain " + server}}
+		action := Action{Lines: []string{server + " still gets visitors."}}
+		if slices.ContainsFunc(serving, func(other string) bool { return other != server }) {
+			action.Hints = []string{"to keep them away: iwx-lb drain " + server}
+		}
+		return action
 	}
 	return Action{}
 }

@@ -63,7 +63,8 @@ func Conditions(memories map[string]Memory) (list []condition.Condition) {
 		} else if m.Stuck != "" {
 			list = append(list, condition.Condition{
 				Kind: condition.KindAlert, Item: way, State: "not sent", Severity: condition.Failed, Since: m.QueuedAt, Detail: m.Stuck,
-				Hint: "check the mail server: systemctl status postfix; postqueue -p\nonce the cause is fixed: postqueue -f",
+				Hint: "check the mail server: systemctl status postfix; postqueue -p\nonce the cause is fixed: postqueue -f\n" +
+					"if its address is wrong: postsuper -d ID",
 			})
 		}
 	}

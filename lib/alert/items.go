@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"iwx/lib/condition"
@@ -13,18 +14,22 @@ import (
 // A problem has all conditions of one kind on one server, such as each mail account that has reached its limit. This file
 // makes each further item news, so that the first customer's problem does not swallow the second's.
 
-// items returns the items that deserve an alert of their own. A server leaves its pools one by one for a single cause, and the
-// item of a queue is only the place where it has stopped.
+// items returns the items that deserve an alert of their own. The steps of a self-test fail one by one for a single cause, and
+// the item of a queue is only the place where it has stopped.
 func (p *Problem) items() map[string]bool {
-	if slices.Contains([]string{condition.KindPool, condition.KindQueue, condition.KindSelfTest}, p.Kind) {
+	if p.Kind == condition.KindQueue || p.Kind == condition.KindSelfTest {
 		return map[string]bool{"": true}
 	}
 	items := map[string]bool{}
 	for _, c := range p.conditions {
-		items[c.Item] = true
+		for _, item := range itemsOf(c) {
+			items[item] = true
+		}
 	}
 	return items
 }
+
+func itemsOf(c condition.Condition) []string { return strings.Split(cmp.Or(c.Covers, c.Item), "\n") }
 
 // noteItems follows the items of a problem that has been announced, and reports whether it has a new one. An item that
 // returns within steady is not new. p is nil if the problem is over.
@@ -75,12 +80,16 @@ func (t *Told) sayItems(p *Problem) {
 
 // putNewItemsFirst reorders the details and the hints, since a message has room for only a few.
 func (p *Problem) putNewItemsFirst(known map[string]time.Time) {
+	isNew := func(item string) bool {
+		_, isKnown := known[item]
+		return !isKnown
+	}
 	var fresh, old []condition.Condition
 	for _, c := range p.conditions {
-		if _, isKnown := known[c.Item]; isKnown {
-			old = append(old, c)
-		} else {
+		if slices.ContainsFunc(itemsOf(c), isNew) {
 			fresh = append(fresh, c)
+		} else {
+			old = append(old, c)
 		}
 	}
 	var reordered Problem

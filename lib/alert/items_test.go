@@ -12,13 +12,13 @@ import (
 // TestEachItemGetsAnAlert: the first customer's problem does not swallow the second's, and many at once make one message.
 func TestEachItemGetsAnAlert(t *testing.T) {
 	var told map[string]Told
-	now := start
+	now, covers := start, ""
 	// during lets some time pass in which these accounts are limited, and returns the messages.
 	during := func(period time.Duration, accounts ...string) (messages []Message) {
 		situation := &Situation{Manager: "mgr"}
 		for _, account := range accounts {
 			situation.Conditions = append(situation.Conditions, condition.Condition{
-				Kind: condition.KindAccountMail, Item: account, State: "limited", Severity: condition.Warning,
+				Kind: condition.KindAccountMail, Item: account, State: "limited", Severity: condition.Warning, Covers: covers,
 			})
 		}
 		for end := now.Add(period); now.Before(end); now = now.Add(30 * time.Second) {
@@ -58,4 +58,10 @@ func TestEachItemGetsAnAlert(t *testing.T) {
 	expectNone(during(5*time.Minute, "ann", "zoe"))
 	expectNone(during(time.Hour, "ann"))
 	expectOne(during(time.Hour, "ann", "zoe"), "zoe")
+
+	// One condition may stand for several customers.
+	covers = "ann"
+	expectNone(during(time.Hour, "several"))
+	covers = "ann\nbob"
+	expectOne(during(time.Hour, "several"), "several")
 }

@@ -18,7 +18,6 @@ type Situation struct {
 	Standby    string                // its name; "" if there is none, or this server does not know it
 	Drained    []string              // the nodes that are drained for all services
 	Database   Database
-	Partial    bool // a check has failed, so a problem that is not listed may still exist
 
 	ReplacesBroken bool          // automatic failover is armed for a broken manager too
 	Hold           time.Duration // another server reports these problems, so this one waits for so long
@@ -155,6 +154,10 @@ func headline(c condition.Condition) string {
 		return "the NFS server on {} is not running"
 	case c.Kind == condition.KindService:
 		return c.Item + " is down on {}"
+	case c.Kind == condition.KindCheck:
+		return "the status check \"" + c.Item + "\" fails on {}"
+	case c.Kind == condition.KindDuty:
+		return "iwx-queued's duty \"" + c.Item + "\" fails on {}"
 	case condition.SilentWebServer.Matches(c):
 		return "the web server on {} does not answer"
 	case condition.FailedSelfTest.Matches(c):

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/lb/health"
 	"iwx/lib/queue"
@@ -147,6 +148,24 @@ func TestCutTexts(t *testing.T) {
 		must(t, l.Report(t.Context(), s.id, s.remote, r))
 		if is, want := l.node(s).Status.Blocked.Error, "x"+strings.Repeat("é", attempt.MaxText/2-1); is != want {
 			t.Errorf("%d bytes are stored", len(is))
+		}
+	})
+}
+
+// TestConditionsAreBounded: a node cannot flood the manager with conditions, speak for another server, or claim to be the
+// cause of that one's problems.
+func TestConditionsAreBounded(t *testing.T) {
+	onManager(t, func(t *testing.T, l *lab) {
+		s := l.joined("web1")
+		r := &cluster.Report{Instance: s.instance, Status: cluster.Status{State: cluster.StateCurrent, Epoch: 1}}
+		r.Status.Conditions = condition.List{{Kind: condition.KindManager, State: "does not answer", Severity: condition.Failed}}
+		for range 100_000 {
+			r.Status.Conditions = append(r.Status.Conditions, condition.Condition{Kind: condition.KindDisk, Node: "web2", Detail: "\x1b[2J"})
+		}
+		must(t, l.Report(t.Context(), s.id, s.remote, r))
+		stored := l.node(s).Status.Conditions
+		if want := (condition.Condition{Kind: condition.KindDisk, Detail: " [2J"}); len(stored) != condition.MaxReported || stored[0] != want {
+			t.Errorf("%d conditions are stored, beginning with %+v", len(stored), stored[:min(len(stored), 1)])
 		}
 	})
 }

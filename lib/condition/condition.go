@@ -53,6 +53,9 @@ type Condition struct {
 	Detail   string    `json:"detail"`   // one line, may be ""
 	Hint     string    `json:"hint"`     // the next command, a line each; HintFor replaces {node}, {nodes} and {list}
 
+	// Covers has a line for each site or zone that one condition sums up, so that a further one gets its own alert.
+	Covers string `json:"-"`
+
 	// Only a List has these in its JSON.
 	Headline  string `json:"headline,omitempty"`  // optional: the cause for an alert's subject, such as "MariaDB on web1 cannot start"
 	Temporary bool   `json:"temporary,omitempty"` // OK for the moment: "replaying", "paused"

@@ -9,7 +9,7 @@ const (
 	KindDaemon      = "daemon"      // whether iwx-queued runs and responds
 	KindDuty        = "duty"        // work of iwx-queued keeps failing, or hangs; the item names it
 	KindCheck       = "check"       // the status could not check something; the item names it
-	KindState       = "state"       // the state database is damaged
+	KindState       = "state"       // the state database is damaged or missing
 	KindService     = "service"     // a unit that iwx relies on is down; the item names it
 	KindPanics      = "panics"      // a daemon has recovered from a bug
 	KindDisk        = "disk"        // a file system is running out of space or inodes

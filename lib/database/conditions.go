@@ -19,7 +19,7 @@ func Conditions(ctx context.Context, s *local.Server, afterFailover bool) (list 
 		if sites != nil {
 			list = append(list, condition.Condition{
 				Kind: condition.KindDatabases, State: state, Severity: severity, Detail: strings.Join(lists.Map(sites, Describe), ", "),
-				Hint: hint + RepairCommand(sites[0]),
+				Hint: hint + RepairCommand(sites[0]), Covers: strings.Join(Names(sites), "\n"),
 			})
 		}
 	}

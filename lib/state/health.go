@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
+	"slices"
 	"strings"
 
 	"iwx/lib/cluster/pki"
@@ -60,6 +62,9 @@ func CheckNotLost(paths host.Paths) error {
 		return nil
 	}
 	hint := restoreHint
+	if rescued, _ := filepath.Glob(paths.State + ".lost-*"); len(rescued) > 0 { // Their names end with a time.
+		hint = fmt.Sprintf("the daemon has saved a copy; if that is recent, use it: cp -p %s %s\notherwise, %s", slices.Max(rescued), paths.State, hint)
+	}
 	if backups, _ := atomicfile.ReadDir(paths.Backups); len(backups) > 0 {
 		hint += fmt.Sprintf("\nthis server has backups in %s", paths.Backups)
 	}

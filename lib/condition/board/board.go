@@ -52,7 +52,13 @@ type watcher struct {
 // New returns a board whose copy for the tools is the file at path.
 func New(path string, now func() time.Time, log *slog.Logger) *Board {
 	inherited, _ := readSections(path) // The watchers soon find again what a damaged file had.
-	return &Board{path: path, now: now, log: log, inherited: inherited}
+	b := &Board{path: path, now: now, log: log, inherited: inherited}
+	for _, s := range inherited {
+		if s.Watcher == dutySection {
+			b.inheritFailures(s.Conditions)
+		}
+	}
+	return b
 }
 
 // Watcher adds a watcher, and returns the function that runs one round of it. What it has said to the previous daemon
@@ -166,7 +172,7 @@ func (b *Board) sections() (list []section) {
 		}
 	}
 	if duties != nil {
-		list = append(list, section{Watcher: "duties", Conditions: duties})
+		list = append(list, section{Watcher: dutySection, Conditions: duties})
 	}
 	return list
 }
@@ -176,7 +182,7 @@ func isOverdue(began, now time.Time) bool { return !began.IsZero() && wait.Ago(b
 func hangingDuty(w *watcher) condition.Condition {
 	return condition.Condition{
 		Kind: condition.KindDuty, Item: w.name, State: "hangs", Severity: condition.Unknown, Since: w.checking,
-		Detail: "a check has taken longer than " + human.Duration(Patience), Hint: dutyHint,
+		Detail: "a check has taken longer than " + human.Age(Patience), Hint: dutyHint,
 	}
 }
 

@@ -105,6 +105,11 @@ func TestFailingDuty(t *testing.T) {
 		if c := b.Conditions()[0]; c.Item != "bans" || c.Detail != "cannot lift bans: broken" {
 			t.Errorf("%+v", c)
 		}
+		b = newBoard(b.path)
+		expect(t, b, "duty failing")
+		round(errBroken)
+		time.Sleep(time.Hour)
+		expect(t, b, "duty failing")
 		round(nil)
 		failForLong()
 		b.Stopped("bans")

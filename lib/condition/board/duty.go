@@ -10,14 +10,17 @@ import (
 	"iwx/lib/sys/wait"
 )
 
+// dutySection is the name under which the board sets the conditions of duties.
+const dutySection = "duties"
+
 const dutyHint = "on {nodes}: journalctl -u iwx-queued -p warning"
 
 // failure describes work of a duty whose last rounds have failed.
 type failure struct {
-	duty, work  string
+	duty, work  string        // work is "" until this daemon has seen it fail
 	first, last time.Time     // when the first and the last of those rounds ended
 	took        time.Duration // the last one
-	text        string        // its error
+	text        string        // what has failed, and its error
 	retried     time.Time     // the start of the round that is under way; zero between two
 }
 
@@ -35,7 +38,16 @@ func (f *failure) hasRecovered(now time.Time) bool {
 func (f *failure) condition() condition.Condition {
 	return condition.Condition{
 		Kind: condition.KindDuty, Item: f.duty, State: "failing", Severity: condition.Warning, Since: f.first,
-		Detail: f.work + ": " + f.text, Hint: dutyHint,
+		Detail: f.text, Hint: dutyHint,
+	}
+}
+
+// inheritFailures takes over the failing duties of the previous daemon, so that a restart does not end their problems. Each
+// stays until its first round, or for Patience if this daemon has no such duty.
+func (b *Board) inheritFailures(list []condition.Condition) {
+	now := b.now()
+	for _, c := range list {
+		b.failures = append(b.failures, &failure{duty: c.Item, first: c.Since, last: now, retried: now, text: c.Detail})
 	}
 }
 
@@ -67,7 +79,7 @@ func (b *Board) Round(duty, work string, run func() error) error {
 		f.first = now
 	}
 	f.last, f.took, f.retried = now, wait.Ago(began, now), time.Time{}
-	f.text = strings.ReplaceAll(fault.Message(err), "\n", "; ")
+	f.work, f.text = work, work+": "+strings.ReplaceAll(fault.Message(err), "\n", "; ")
 	b.publish()
 	return err
 }
@@ -81,7 +93,7 @@ func (b *Board) noteRetry(duty, work string, began time.Time) {
 }
 
 func (b *Board) failureIndex(duty, work string) int {
-	return slices.IndexFunc(b.failures, func(f *failure) bool { return f.duty == duty && f.work == work })
+	return slices.IndexFunc(b.failures, func(f *failure) bool { return f.duty == duty && (f.work == work || f.work == "") })
 }
 
 // Stopped forgets the failures of a duty that is no longer needed.

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
 
@@ -39,19 +40,23 @@ func Conditions(b *client.Balancing, report *lb.Report, daemonOff bool) []condit
 	return Summary(report, pools, members)
 }
 
-// commonFailure returns the wrong answer that several servers give to a policy's check, if they all give the same one.
-func commonFailure(service *lb.ServiceReport) (reason string) {
-	serving := lists.Filter(service.Members, func(m lb.MemberReport) bool { return !m.Draining })
-	if len(serving) < 2 {
-		return ""
-	}
-	reason = serving[0].Verdict.Last.Reason
-	for _, m := range serving {
-		if m.Verdict.State != health.Down || m.Verdict.Last.Outcome != health.Failed || m.Verdict.Last.Reason != reason {
+// commonFailure returns why a policy's check fails, if it has several servers and none passes. Servers that are off, or
+// that all refuse connections, have left the pool instead, each for a cause of its own.
+func commonFailure(service *lb.ServiceReport) string {
+	var reasons []string
+	answers := false
+	for _, m := range service.Members {
+		last := m.Verdict.Last
+		if m.Verdict.State != health.Down || last.Silent() || (Member{MemberReport: m}).isBlocked() {
 			return ""
 		}
+		reasons = lists.AppendNew(reasons, last.Reason)
+		answers = answers || !last.Outcome.Hard()
 	}
-	return reason
+	if len(service.Members) < 2 || !answers {
+		return ""
+	}
+	return human.JoinAtMost(reasons, 3)
 }
 
 // failedEverywhere returns the condition of a pool with a common failure. Taking any of its servers out would not help.

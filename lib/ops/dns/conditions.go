@@ -47,6 +47,7 @@ func FindingConditions(found []dns.Finding) (list []condition.Condition) {
 		one := condition.Condition{Kind: condition.KindZones, State: kind, Detail: same[0].Detail, Hint: same[0].Hint, Advice: kind != dns.Broken}
 		if !one.Advice {
 			one.Severity = condition.Warning
+			one.Covers = lists.Join(same, "\n", func(f dns.Finding) string { return f.Domain })
 		}
 		if len(same) > 1 {
 			others := slices.Compact(lists.Map(same[1:], func(f dns.Finding) string { return f.Domain }))

@@ -32,6 +32,9 @@ type ResetOptions struct{ Yes, Local, Force, DryRun bool }
 
 // Reset undoes the setup of this server. It is safe to repeat after an interruption.
 func (here *Host) Reset(o ResetOptions) error {
+	if here.Lost != nil { // What the setup has changed was noted in the state.
+		return here.Lost
+	}
 	if !here.Begun { // at most, remove the rest of a reset that was killed
 		if !o.DryRun {
 			if _, err := teardown.Sweep(here.Paths); err != nil {

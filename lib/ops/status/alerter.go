@@ -11,11 +11,7 @@ import (
 	"iwx/lib/alert"
 	"iwx/lib/cluster"
 	"iwx/lib/condition"
-	"iwx/lib/database"
-	"iwx/lib/database/replication"
-	"iwx/lib/lb"
 	"iwx/lib/local"
-	"iwx/lib/ops/node/maintenance"
 	"iwx/lib/site/job"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/daemon"
@@ -88,8 +84,6 @@ func (a *Alerter) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 	}
 	present := map[string]alert.Memory{}
 	a.Rule.Delay, a.Rule.Repeat = spec.Delay, spec.Repeat
-	rule := a.Rule
-	rule.Partial = rule.Partial || found != nil && found.Partial
 	for _, way := range ways {
 		// Do not report the failure of a way through that way: if the message arrives, it works.
 		situation := *found
@@ -99,7 +93,7 @@ func (a *Alerter) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 		memory := a.memory[way.Name]
 		a.followQueued(ctx, spec, &memory)
 		var news []alert.News
-		memory.Told, news = alert.Next(memory.Told, alert.Incidents(&situation), rule, a.Server.Now())
+		memory.Told, news = alert.Next(memory.Told, alert.Incidents(&situation), a.Rule, a.Server.Now())
 		if len(news) > 0 && !a.Server.Now().Before(a.next[way.Name]) {
 			a.send(ctx, way, &memory, &situation, news)
 		}
@@ -163,10 +157,10 @@ func (a *Alerter) send(ctx context.Context, way alert.Channel, memory *alert.Mem
 // ManagerAlerter reports the problems that the status pages show. It pauses during a switchover, which stops services
 // on purpose.
 func ManagerAlerter(s *local.Server, log *slog.Logger, members func() []cluster.Registration, switching func() bool) *Alerter {
-	var watch replication.Watch
+	watch := &clusterWatch{server: s, members: members}
 	return &Alerter{
 		Server: s, Log: log, Paused: switching, Spec: func() alert.Spec { return alert.Spec(s.LatestConfig().Alert) },
-		Find: func(ctx context.Context) (*alert.Situation, error) { return managerSituation(ctx, s, members, &watch) },
+		Find: watch.situation,
 	}
 }
 
@@ -175,33 +169,4 @@ func SitesAreUp(ctx context.Context, s *local.Server) bool {
 	status, err := Inspect(ctx, s)
 	situation := alert.Situation{Conditions: status.All(), Manager: s.Identity.Name}
 	return err == nil && situation.SitesAreUp()
-}
-
-// managerSituation returns the conditions that the manager sends alerts for, and the facts that give them their meaning.
-// Those only choose the words, so one that cannot be read holds nothing up.
-func managerSituation(ctx context.Context, s *local.Server, members func() []cluster.Registration, watch *replication.Watch) (*alert.Situation, error) {
-	status, err := inspect(ctx, s.Latest(), watch)
-	if err != nil {
-		return nil, err
-	}
-	situation := &alert.Situation{Manager: s.Identity.Name, Partial: status.failedChecks != nil}
-	situation.Conditions = slices.DeleteFunc(status.All(), maintenance.Read(s.Paths).Explains)
-	if outage := status.outage; outage != nil {
-		sites, err := database.Sites(ctx, s.Store)
-		situation.Database = alert.Database{Used: len(sites) > 0 || err != nil, Down: outage.Down, Restarting: outage.Restarting}
-	}
-
-	balancing, _ := s.Store.Balancing(ctx)
-	standby, _ := s.Store.Standby(ctx)
-	armed, _ := s.Store.Failover(ctx)
-	situation.ReplacesBroken = armed.Broken
-	for _, n := range members() {
-		if slices.ContainsFunc(balancing.Drains, func(d lb.Drain) bool { return d.Server == n.ID && d.Service == "" }) {
-			situation.Drained = append(situation.Drained, n.Name)
-		}
-		if n.ID == standby.Node {
-			situation.Standby = n.Name
-		}
-	}
-	return situation, nil
 }

@@ -15,7 +15,7 @@ import (
 
 // reportBalancer reports the pools and the self-tests of all servers, from one report of iwx-lb daemon.
 func (r *inspection) reportBalancer() error {
-	ctx, cancel := fault.WithTimeout(r.Ctx, hangLimit, "asking iwx-lb daemon")
+	ctx, cancel := fault.WithTimeout(r.Ctx, hangLimit, "iwx-lb daemon")
 	defer cancel()
 	b := &client.Balancing{Server: r.Server}
 	if err := b.Refresh(ctx); err != nil {
@@ -28,6 +28,9 @@ func (r *inspection) reportBalancer() error {
 	report, daemonOff, err := balancer.Report(ctx, b)
 	if err != nil {
 		return fault.Hint(fault.ExplainTimeout(ctx, err), "%s", cmp.Or(fault.HintOf(err), r.Balancer().HungHint()))
+	}
+	if daemonOff { // That is a condition, but says nothing about the servers.
+		r.failedChecks = append(r.failedChecks, "balancer")
 	}
 	r.Pools = balancer.Conditions(b, &report, daemonOff)
 	r.Own = append(r.Own, client.Findings(report.Findings)...)

@@ -101,8 +101,11 @@ func (r *inspection) checks() []check {
 // run runs the checks. Those that fail with the same error, as on a damaged state, share a condition.
 func (r *inspection) run(checks []check) {
 	var failures []condition.Condition
+	r.found = map[string][]condition.Condition{}
 	for _, c := range checks {
+		own, nodes, pools := len(r.Own), len(r.Nodes), len(r.Pools)
 		err := panics.Catch(c.run)
+		r.found[c.name] = slices.Concat(r.Own[min(own, len(r.Own)):], nodestatus.All(r.Nodes[nodes:]), r.Pools[pools:])
 		if err == nil {
 			continue
 		}

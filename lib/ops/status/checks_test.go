@@ -1,7 +1,6 @@
 package status
 
 import (
-	"context"
 	"errors"
 	"log/slog"
 	"path/filepath"
@@ -14,7 +13,6 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/condition"
 	"iwx/lib/condition/board"
-	"iwx/lib/database/replication"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/panics"
@@ -63,9 +61,7 @@ func TestAlertWithoutAState(t *testing.T) {
 	server.Store.Close()
 
 	sent := filepath.Join(t.TempDir(), "sent")
-	alerter := Alerter{Server: server, Log: log, Find: func(ctx context.Context) (*alert.Situation, error) {
-		return managerSituation(ctx, server, func() []cluster.Registration { return nil }, new(replication.Watch))
-	}}
+	alerter := ManagerAlerter(server, log, func() []cluster.Registration { return nil }, nil)
 	if err := alerter.sendDue(t.Context(), &alert.Spec{Command: "cat >" + sent}); err == nil {
 		t.Error("it claims to have saved what it has sent")
 	}

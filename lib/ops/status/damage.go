@@ -37,8 +37,14 @@ func (w *DamageWatcher) Find(ctx context.Context, last []condition.Condition) ([
 	if err == nil {
 		return nil, nil
 	}
+	hint := "on {node}: systemctl stop iwx-queued; mv " + w.Server.State + " " + w.Server.State + ".damaged\n" +
+		"then get a token on the manager: iwx-node add {node} --rejoin\non {node}, with that token: iwx-cluster-setup node"
+	if w.Server.IsManager() {
+		hint = "systemctl stop iwx-queued iwx-lb; mv " + w.Server.State + " " + w.Server.State + ".damaged\n" +
+			"then restore the newest backup in " + w.Server.Backups + ": iwx-cluster-setup restore BACKUP"
+	}
 	return []condition.Condition{{
-		Kind: condition.KindState, State: "damaged", Severity: condition.Failed, Detail: fault.Message(err),
-		Headline: "the state of {} is damaged", Hint: "on {node}: systemctl stop iwx-queued iwx-lb\n" + fault.HintOf(err),
+		Kind: condition.KindState, State: "damaged", Severity: condition.Failed, Detail: fault.Message(err), Hint: hint,
+		Headline: "the state of {} is damaged",
 	}}, nil
 }

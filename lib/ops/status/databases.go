@@ -10,7 +10,6 @@ import (
 	"iwx/lib/database/replication"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -29,7 +28,7 @@ func (r *inspection) reportDatabases() error {
 		r.Own = append(r.Own, r.outage.Condition)
 		return nil
 	}
-	ctx, cancel := fault.WithTimeout(r.Ctx, hangLimit, "listing the databases")
+	ctx, cancel := fault.WithTimeout(r.Ctx, hangLimit, "the database server")
 	defer cancel()
 	list, err := database.Conditions(ctx, r.Server, AfterFailover(r.Server))
 	r.Own = append(r.Own, list...)
@@ -47,7 +46,7 @@ func (r *inspection) findOutage() error {
 	defer cancel()
 	outage := new(replication.Watch).Check(ctx, r.Server)
 	if outage != nil && ctx.Err() != nil {
-		err := fault.New(fault.TimedOut, "the database server has not answered within %s", human.Duration(hangLimit))
+		err := fault.New(fault.TimedOut, "the database server has not answered within %s", hangLimit)
 		return fault.Hint(err, "check on that server whether it hangs or is overloaded: mariadb-admin processlist")
 	}
 	r.outage = outage

@@ -140,7 +140,7 @@ func (o *overview) balancing() (human.Mark, error) {
 	}
 	vips := lists.Map(setup.Addrs(), netip.Addr.String)
 	text := human.Count(len(setup.Policies), "service", "services") + " at " + human.JoinAtMost(vips, 2)
-	if o.isUnchecked("balancer") {
+	if o.isUnchecked("balancer") && o.Pools == nil {
 		return unknown(text), nil
 	}
 	return o.judge(text, condition.KindEngine, condition.KindPool, condition.KindClientAddress, condition.KindVirtualHost), nil

@@ -3,12 +3,17 @@ package status
 import (
 	"cmp"
 	"context"
+	"errors"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"iwx/lib/alert"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/wait"
 )
 
@@ -18,38 +23,48 @@ func (a *Alerter) followQueued(ctx context.Context, spec *alert.Spec, memory *al
 	if memory.QueuedAt.IsZero() {
 		return
 	}
-	queue, err := mailserver.Queue(ctx, a.Server.Root)
-	if ctx.Err() != nil {
-		return
-	}
-	waiting := waitingAlert(queue, spec.Mail, memory.QueuedAt)
-	if err != nil || waiting == nil {
+	why := a.whyStillQueued(ctx, spec.Mail, memory.QueuedAt)
+	switch {
+	case ctx.Err() != nil:
+	case why == "":
 		memory.QueuedAt, memory.Stuck = time.Time{}, ""
-		return
+	case wait.Since(memory.QueuedAt, a.Server.Now()) >= max(spec.Delay, shortestStuck):
+		memory.Stuck = why
 	}
-	if wait.Since(memory.QueuedAt, a.Server.Now()) < max(spec.Delay, shortestStuck) {
-		return
-	}
-	memory.Stuck = "the alert to " + waiting.To + " is waiting in the mail queue: " +
-		cmp.Or(waiting.Reason, "Postfix has not tried to deliver it")
 }
 
 // shortestStuck is how long an ordinary delivery may take.
 const shortestStuck = 5 * time.Second
 
-// waitingAlert returns a message that root has sent since the first alert that is not known to have left, or nil. The
-// sender may have been rewritten, and so may the recipient, so either one is enough.
-func waitingAlert(queue []mailserver.Waiting, recipients []string, since time.Time) *mailserver.Waiting {
-	for i := range queue {
-		w := &queue[i]
-		if w.Since.Before(since.Truncate(time.Second)) {
-			continue
-		}
-		sender, _, _ := strings.Cut(w.From, "@")
-		isForAdministrator := slices.ContainsFunc(recipients, func(to string) bool { return strings.EqualFold(to, w.To) })
-		if sender == "root" || isForAdministrator {
-			return w
+// whyStillQueued returns "" if all alerts that were sent since a time have left.
+func (a *Alerter) whyStillQueued(ctx context.Context, recipients []string, since time.Time) string {
+	if atomicfile.IsMissing(filepath.Join("/", mailserver.PlacesAt(a.Server.Root).Postfix, "main.cf")) {
+		return ""
+	}
+	queue, err := mailserver.Queue(ctx, a.Server.Root)
+	if errors.Is(err, exec.ErrNotFound) {
+		return ""
+	}
+	if err != nil {
+		return "an alert may still be in the mail queue, which cannot be listed: " + fault.Message(err)
+	}
+	for _, w := range queue {
+		if isAlert(w, recipients, since) {
+			return "the alert to " + w.To + " is waiting in the mail queue: " + cmp.Or(w.Reason, "Postfix has not tried to deliver it")
 		}
 	}
-	return nil
+	return ""
+}
+
+// isAlert reports whether a queued message is one of the alerts since a time. An alias may have replaced its recipient, so
+// whatever root has sent at that very time counts too.
+func isAlert(w mailserver.Waiting, recipients []string, since time.Time) bool {
+	later := w.Since.Sub(since.Truncate(time.Second)) // The queue has whole seconds.
+	if later < 0 {
+		return false
+	}
+	sender, _, _ := strings.Cut(w.From, "@")
+	user, _, _ := strings.Cut(w.To, "@")
+	isRecipient := func(to string) bool { return strings.EqualFold(to, w.To) || to == user }
+	return slices.ContainsFunc(recipients, isRecipient) || sender == "root" && later <= time.Second
 }

@@ -3,6 +3,7 @@ package status
 import (
 	"context"
 	"os"
+	"strings"
 	"time"
 
 	"iwx/lib/condition"
@@ -31,7 +32,10 @@ func (r *inspection) reportFiles() error {
 	if lost, err := snapshot.LostSites(ctx, r.Server); err != nil {
 		r.add(condition.KindFiles, "unknown", condition.Unknown, fault.Message(err), "")
 	} else if len(lost) > 0 {
-		r.add(condition.KindFiles, "missing", condition.Failed, LostFiles(lost), "restore them: iwx-backup restore --all")
+		r.Own = append(r.Own, condition.Condition{
+			Kind: condition.KindFiles, State: "missing", Severity: condition.Failed, Detail: LostFiles(lost),
+			Hint: "restore them: iwx-backup restore --all", Covers: strings.Join(site.Domains(lost), "\n"),
+		})
 	}
 	last, err := r.Store.LastSnapshot(r.Ctx, r.Config.Backup.Repository)
 	if err != nil {

@@ -58,8 +58,9 @@ type Status struct {
 	Exports  any // what a manager exports
 	Uses     prereq.Usage
 
-	outage       *replication.Outage // nil while the database server accepts writes
-	failedChecks []string            // their names
+	outage       *replication.Outage              // nil while the database server accepts writes
+	found        map[string][]condition.Condition // by the name of the check
+	failedChecks []string                         // their names
 }
 
 // All returns the one list from which the verdict, the exit status, the alerts and the metrics come. The conditions of this

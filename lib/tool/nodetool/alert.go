@@ -160,11 +160,11 @@ func (v *alertFailedVerb) Run(c *cli.Context) error {
 	}
 	var err error
 	if server.Store, err = state.OpenAt(c, server.Paths); err != nil {
-		return err
+		return v.reportUnusableState(c, server, err)
 	}
 	c.Cleanup(func() { server.Close() })
 	if server.Identity, err = server.Store.Identity(c); err != nil {
-		return err
+		return v.reportUnusableState(c, server, err)
 	}
 	if server.Config, err = conf.Load(c, server.Paths.Config); err != nil {
 		text, failed := server.Store.Settings(c)
@@ -192,6 +192,26 @@ func (v *alertFailedVerb) Run(c *cli.Context) error {
 	defer cancel()
 	output, _ := command.New(ctx, "journalctl", "--identifier="+v.Unit, "--lines=4", "--output=cat", "--no-pager").Output() // the message comes without it too
 	return sendOnce(c, server.DaemonAlerted, ways, alert.Failed(server.Identity, v.Unit, string(output), c.Now()))
+}
+
+// reportUnusableState sends the alert of a server whose state is damaged or lost, which is why its daemon has failed. The
+// names of the cluster and the server are in the state, so the host name stands in for both.
+func (v *alertFailedVerb) reportUnusableState(c *cli.Context, server *local.Server, why error) error {
+	if !errors.Is(why, state.ErrDamaged) && !errors.Is(why, state.ErrLost) {
+		return why
+	}
+	config, err := conf.Load(c, server.Paths.Config)
+	if err != nil {
+		return errors.Join(why, err)
+	}
+	spec := alert.Spec(config.Alert)
+	ways := spec.Channels()
+	if len(ways) == 0 || atomicfile.Exists(server.DaemonAlerted) {
+		return why
+	}
+	hostname, _ := os.Hostname() // The alert is still worth sending without it.
+	unnamed := &cluster.Identity{ClusterName: hostname, Name: hostname}
+	return sendOnce(c, server.DaemonAlerted, ways, alert.Failed(unnamed, v.Unit, fault.Message(why), c.Now()))
 }
 
 // recovers watches a unit that has just crashed, until it has failed for good or has run for long enough. It holds no

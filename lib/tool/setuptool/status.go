@@ -1,6 +1,7 @@
 package setuptool
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/status"
+	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/tool/view"
@@ -27,7 +29,7 @@ type statusVerb struct {
 type statusPage struct {
 	*status.Status
 	id   cluster.Identity      // empty if this server is not set up
-	role string                // "manager", "node", "none" or "unfinished"
+	role string                // "manager", "node", "none", "unfinished", or "unknown" without a usable state
 	all  []condition.Condition // of this server, and those of its nodes and pools that need attention
 
 	managerName, managerPlace string // on a node; the name is "" if unknown
@@ -38,26 +40,14 @@ type statusPage struct {
 // Run prints the status of this server, with a summary first. The exit code is 3 if something needs
 // attention, or if this server is not set up.
 func (v *statusVerb) Run(c *cli.Context) error {
-	here, err := setup.Open(c, local.At(c))
+	server := local.At(c)
+	r, err := inspectServer(c, server)
 	if err != nil {
 		return err
 	}
-	r := &statusPage{Status: &status.Status{}, role: "none"}
-	if missing := here.CheckSetUp(); missing != nil {
-		if here.Begun {
-			r.role = "unfinished"
-		}
-		r.Own = []condition.Condition{{Kind: condition.KindSetup, State: r.role, Severity: condition.Failed, Detail: fault.Message(missing), Hint: fault.HintOf(missing)}}
-	} else {
-		r.id, r.role = *here.Identity, string(here.Identity.Role)
-		r.managerName, r.managerPlace = here.ManagerName(), here.ManagerPlace()
-		if r.Status, err = status.Inspect(c, here.Server); err != nil {
-			return err
-		}
-	}
 	r.all = slices.Concat(r.Own, condition.NeedingAttention(r.All()[len(r.Own):]))
 	if r.id.Role == cluster.RoleManager {
-		r.overview = sync.OnceValue(func() *status.Overview { return status.OverviewOf(c, here.Server, r.Status) })
+		r.overview = sync.OnceValue(func() *status.Overview { return status.OverviewOf(c, server, r.Status) })
 	}
 	table := reportTable(v.Output, c.Now())
 	var summary []human.Mark
@@ -76,6 +66,31 @@ func (v *statusVerb) Run(c *cli.Context) error {
 		return err
 	}
 	return c.FinishStatus(v.Output, r.all)
+}
+
+// inspectServer returns the status of this server. Without a usable state, that is its only condition.
+func inspectServer(c *cli.Context, server *local.Server) (*statusPage, error) {
+	unusable := func(role, kind, word string, why error) *statusPage {
+		only := condition.Condition{Kind: kind, State: word, Severity: condition.Failed, Detail: fault.Message(why), Hint: fault.HintOf(why)}
+		return &statusPage{Status: &status.Status{Own: []condition.Condition{only}}, role: role}
+	}
+	here, err := setup.Open(c, server)
+	switch {
+	case errors.Is(err, state.ErrDamaged):
+		return unusable("unknown", condition.KindState, "damaged", err), nil
+	case err != nil:
+		return nil, err
+	case here.Lost != nil:
+		return unusable("unknown", condition.KindState, "missing", here.Lost), nil
+	case here.Identity == nil && here.Begun:
+		return unusable("unfinished", condition.KindSetup, "unfinished", here.CheckSetUp()), nil
+	case here.Identity == nil:
+		return unusable("none", condition.KindSetup, "none", here.CheckSetUp()), nil
+	}
+	page := &statusPage{id: *here.Identity, role: string(here.Identity.Role)}
+	page.managerName, page.managerPlace = here.ManagerName(), here.ManagerPlace()
+	page.Status, err = status.Inspect(c, server)
+	return page, err
 }
 
 // summary returns the lines above the table: a verdict, then each problem, then advice.
