@@ -39,6 +39,12 @@ func (s *Store) Sites(ctx context.Context) ([]SiteRow, error) {
 	return s.sites(ctx, ``)
 }
 
+// SitesWithHolds returns the sites whose jobs an import may still hold, by domain; see site.Site.HasHeldJobs. It spares the
+// status from decoding all the others.
+func (s *Store) SitesWithHolds(ctx context.Context) ([]SiteRow, error) {
+	return s.sites(ctx, `WHERE instr(spec, 'crontab_held"') OR instr(spec, '"held_')`)
+}
+
 // DeletedSites returns the sites that are being deleted, by domain.
 func (s *Store) DeletedSites(ctx context.Context) ([]SiteRow, error) {
 	return s.sites(ctx, `WHERE domain IN (`+deletedSites+`)`)

@@ -43,7 +43,7 @@ func HeldJobConditions(ctx context.Context, server *local.Server) ([]condition.C
 	if !server.IsManager() {
 		return nil, nil
 	}
-	rows, err := server.Store.Sites(ctx)
+	rows, err := server.Store.SitesWithHolds(ctx)
 	var users []string
 	for _, s := range state.PresentSites(rows) {
 		if s.HasHeldJobs() {

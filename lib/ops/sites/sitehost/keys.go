@@ -42,7 +42,7 @@ func FindIgnoredKeys(ctx context.Context, server *local.Server) error {
 // IgnoredKeyConditions returns a note for each user that FindIgnoredKeys has found, and that still has such keys.
 func IgnoredKeyConditions(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
 	var domains []string
-	if !server.IsManager() || atomicfile.ReadJSON(ignoredKeysFile(server), &domains) != nil {
+	if !server.IsManager() || atomicfile.ReadJSON(ignoredKeysFile(server), &domains) != nil || len(domains) == 0 {
 		return nil, nil
 	}
 	return withIgnoredKeys(ctx, server, func(s *site.Site) bool { return slices.Contains(domains, s.Domain) })

@@ -43,7 +43,7 @@ func FindWAL(ctx context.Context, server *local.Server) error {
 // WALConditions returns a warning for each site that FindWAL has found, and that still uses WAL mode.
 func WALConditions(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
 	var domains []string
-	if !server.IsManager() || atomicfile.ReadJSON(walFile(server), &domains) != nil {
+	if !server.IsManager() || atomicfile.ReadJSON(walFile(server), &domains) != nil || len(domains) == 0 {
 		return nil, nil
 	}
 	return inWALMode(ctx, server, func(s *site.Site) bool { return slices.Contains(domains, s.Domain) })
