@@ -94,6 +94,39 @@ func TestSelectedSites(t *testing.T) {
 	kept(false)
 }
 
+// TestSitesWithHolds checks that the query finds a site for each kind of job that an import holds, and no other site.
+func TestSitesWithHolds(t *testing.T) {
+	t.Parallel()
+	store := newManager(t)
+	specs := []site.Spec{
+		aSite("crontab.org", "crontab", 20000),
+		aSite("events.org", "events", 20001),
+		aSite("own.org", "own", 20002),
+		aSite("workers.org", "workers", 20003),
+		aSite("plain.org", "plain", 20004),
+	}
+	specs[0].CrontabHeld = true
+	specs[1].HeldEvents = []site.Event{{Database: "events", Name: "tick"}}
+	specs[2].OwnCrontabHeld = true
+	specs[3].HeldWorkers = []string{"queue"}
+	if _, err := store.ChangeSites(t.Context(), &state.SiteChange{Specs: specs}); err != nil {
+		t.Fatal(err)
+	}
+
+	rows, err := store.SitesWithHolds(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	var domains []string
+	for _, row := range rows {
+		domains = append(domains, row.Domain)
+	}
+	want := []string{"crontab.org", "events.org", "own.org", "workers.org"}
+	if !slices.Equal(domains, want) {
+		t.Errorf("got %q, want %q", domains, want)
+	}
+}
+
 func TestSiteNamesClash(t *testing.T) {
 	t.Parallel()
 	s := newManager(t)
