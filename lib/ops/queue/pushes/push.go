@@ -1,9 +1,7 @@
 package pushes
 
 import (
-	"cmp"
 	"context"
-	"slices"
 	"strings"
 	"time"
 
@@ -15,7 +13,6 @@ import (
 	"iwx/lib/queue/filelint"
 	"iwx/lib/queue/install"
 	"iwx/lib/queue/lint"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
@@ -143,42 +140,4 @@ func (d *Draft) Mistakes() (found []lint.Finding, serious bool) {
 // pathList returns the quoted paths of the items, and leaves some out if there are many.
 func pathList(items []queue.Item) string {
 	return human.JoinAtMost(lists.Map(items, func(it queue.Item) string { return queue.Quote(it.Path) }), 12)
-}
-
-// addEntries adds the push to the batch. Files that are too large for one entry get one each, unless they are in a
-// directory.
-func addEntries(b *entries.Batch, push *queue.Push, timeout *time.Duration, sensitive bool) error {
-	build := func(p *queue.Push) (*queue.Command, error) {
-		argv, env, stdin := p.Command()
-		command := &queue.Command{
-			Argv: argv, Env: env, Stdin: stdin, Dir: "/", Umask: 0o022,
-			Timeout: *cmp.Or(timeout, &b.Server.Config.Queue.Timeout), QueuedAt: b.Server.Now(), QueuedBy: b.Server.Operator(),
-			Sensitive: sensitive, Rerun: true, // Repeating a push is safe.
-		}
-		return command, command.Check()
-	}
-	whole, err := build(push)
-	if err != nil {
-		return err
-	}
-	if err = b.Add(whole); err == nil || len(push.Named()) == 1 && push.Named()[0].Kind == queue.ItemFile {
-		return err
-	}
-	if push.IsUndo() || slices.ContainsFunc(push.Named(), func(it queue.Item) bool { return it.Kind.IsDir() }) {
-		return install.ErrTooLarge()
-	}
-	b.Server.Warnf("the files exceed %s together, so each is a separate entry, with its own check and reload", human.Size(queue.MaxBody))
-	b.Drafts = nil
-	for _, file := range push.Named() {
-		part := *push
-		part.Items = lists.Filter(push.Items, func(it queue.Item) bool { return host.Within(file.Path, it.Path) })
-		command, err := build(&part)
-		if err == nil {
-			err = b.Add(command)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
