@@ -160,6 +160,9 @@ func joinLines(text string) string { return strings.ReplaceAll(strings.TrimSpace
 // text could forge a column or a row, or control the terminal of the administrator. forScript also doubles
 // backslashes, so that a script can undo the escapes.
 func escape(text string, forScript bool) string {
+	if isPlainLine(text) && !strings.Contains(text, `\`) {
+		return strings.Clone(text)
+	}
 	var b strings.Builder
 	for i, size := 0, 0; i < len(text); i += size {
 		var r rune
@@ -180,6 +183,16 @@ func escape(text string, forScript bool) string {
 		}
 	}
 	return b.String()
+}
+
+// isPlainLine reports whether a text has only printable ASCII, as nearly all values do.
+func isPlainLine[Text string | []byte](text Text) bool {
+	for i := range len(text) {
+		if text[i] < ' ' || text[i] > '~' {
+			return false
+		}
+	}
+	return true
 }
 
 // printable is escape for a line of a message.

@@ -11,9 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/olekukonko/tablewriter"
-	"github.com/olekukonko/tablewriter/renderer"
-	"github.com/olekukonko/tablewriter/tw"
+	"github.com/olekukonko/tablewriter/pkg/twwidth"
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -101,7 +99,7 @@ func (t Table[T]) WriteEach(c *Context, o Output, each func(print func(T) error)
 	if err != nil {
 		return err
 	}
-	out := bufio.NewWriterSize(c.Stdout, 64<<10)
+	out := bufio.NewWriter(c.Stdout)
 	switch {
 	case o.JSON:
 		fmt.Fprintf(out, `{"version":1,%q:[`, t.Plural) // Flush returns its error
@@ -223,7 +221,8 @@ func writeObject[T any](b *bytes.Buffer, columns []Column[T], row T) error {
 		if i > 0 {
 			b.WriteByte(',')
 		}
-		fmt.Fprintf(b, "%q:%s", col.Name, value)
+		b.WriteString(`"` + col.Name + `":`) // A name needs no escapes.
+		b.Write(value)
 	}
 	b.WriteByte('}')
 	return nil
@@ -268,13 +267,14 @@ func writeTable[T any](out io.Writer, c *Context, o Output, columns []Column[T],
 	// Split each row into coloured table lines and the lines to print below it.
 	var lines [][]string
 	after := map[int][]string{} // the lines below a row, by the number of table lines before them
+	labels := lists.Map(columns, Column[T].label)
 	for j, row := range rows {
 		first := len(lines)
 		lines = append(lines, layout.rows(cells[j])...)
 		for place, i := range layout.keep {
 			lines[first][place] = c.paint(row.levels[i], lines[first][place])
 		}
-		after[len(lines)] = layout.linesBelow(lists.Map(columns, Column[T].label), cells[j], width)
+		after[len(lines)] = layout.linesBelow(labels, cells[j], width)
 	}
 	heads = pick(heads, layout.keep)
 	// Continue the table without a header, unless longer cells have changed which columns fit. Pad the first
@@ -286,9 +286,7 @@ func writeTable[T any](out io.Writer, c *Context, o Output, columns []Column[T],
 		heads = nil
 	}
 	var b bytes.Buffer
-	if err := draw(&b, heads, lines, after); err != nil {
-		return nil, err
-	}
+	draw(&b, heads, lines, after)
 	_, err := b.WriteTo(out)
 	return widths, err
 }
@@ -308,42 +306,48 @@ func pick[E any](list []E, which []int) []E {
 	return lists.Map(which, func(i int) E { return list[i] })
 }
 
-// draw aligns the cells with tablewriter, and writes the lines to b without trailing spaces. heads is nil
+// draw aligns the cells by their width on a terminal, and writes the lines to b without trailing spaces. heads is nil
 // for no header. after[n] holds extra lines to insert, unaligned, after the first n lines of cells.
-func draw(b *bytes.Buffer, heads []string, cells [][]string, after map[int][]string) error {
-	var drawn bytes.Buffer
-	layout := tw.CellConfig{
-		Formatting: tw.CellFormatting{AutoFormat: tw.Off, AutoWrap: tw.WrapNone},
-		Alignment:  tw.CellAlignment{Global: tw.AlignLeft},
-		Padding:    tw.CellPadding{Global: tw.Padding{Right: "  ", Overwrite: true}},
+func draw(b *bytes.Buffer, heads []string, cells [][]string, after map[int][]string) {
+	const gap = 2 // between columns
+	widths := make([]int, len(heads))
+	for i, head := range heads {
+		widths[i] = displayWidth(head)
 	}
-	table := tablewriter.NewTable(&drawn,
-		tablewriter.WithRenderer(renderer.NewBlueprint(tw.Rendition{
-			Borders: tw.BorderNone, Settings: tw.Settings{Lines: tw.LinesNone, Separators: tw.SeparatorsNone},
-		})),
-		tablewriter.WithConfig(tablewriter.Config{Header: layout, Row: layout, Behavior: tw.Behavior{TrimSpace: tw.Off}}),
-	)
+	for _, line := range cells {
+		for i, cell := range line {
+			if i == len(widths) {
+				widths = append(widths, 0)
+			}
+			widths[i] = max(widths[i], displayWidth(cell))
+		}
+	}
+	write := func(line []string) {
+		text := b.AvailableBuffer()
+		for i, cell := range line {
+			text = append(text, cell...)
+			text = append(text, strings.Repeat(" ", widths[i]-displayWidth(cell)+gap)...)
+		}
+		b.Write(bytes.TrimRight(text, " "))
+		b.WriteByte('\n')
+	}
 	if heads != nil {
-		table.Header(heads)
+		write(heads)
 	}
-	err := cmp.Or(table.Bulk(cells), table.Render())
-	if err != nil {
-		return fmt.Errorf("table: %w", err)
-	}
-	// Remove the second colour reset that tablewriter adds to a coloured cell.
-	text := strings.ReplaceAll(drawn.String(), "\x1b[0m", "")
-	n := 0 // the number of the line in cells, from 1; the header is 0
-	if heads == nil {
-		n = 1
-	}
-	for line := range strings.Lines(text) {
-		b.WriteString(strings.TrimRight(line, " \n") + "\n")
-		for _, more := range after[n] {
+	for n, line := range cells {
+		write(line)
+		for _, more := range after[n+1] {
 			b.WriteString(more + "\n")
 		}
-		n++
 	}
-	return nil
+}
+
+// displayWidth returns the number of columns that an escaped text takes on a terminal. Colours take none.
+func displayWidth(text string) int {
+	if isPlainLine(text) {
+		return len(text)
+	}
+	return twwidth.Width(text)
 }
 
 // Show prints one item, for verbs such as show and status. People get the verdict lines, then "name value"
@@ -367,16 +371,16 @@ func (t Table[T]) Show(c *Context, o Output, row T, verdict ...human.Mark) error
 			b.WriteString(c.paint(line.Level, line.Text) + "\n")
 		}
 		// Lines of name and value, and the blocks of text below them.
-		width := 0
-		for _, col := range columns {
-			width = max(width, len(col.label()))
+		labels, width := lists.Map(columns, Column[T].label), 0
+		for _, label := range labels {
+			width = max(width, len(label))
 		}
 		var blocks strings.Builder
-		for _, col := range columns {
+		for i, col := range columns {
 			value := col.Value(row)
 			if text, block := blockOf(value); block {
 				if text != "" {
-					blocks.WriteString(col.label() + "\n")
+					blocks.WriteString(labels[i] + "\n")
 				}
 				for line := range strings.Lines(string(text)) {
 					blocks.WriteString("    " + printable(strings.TrimRight(line, "\r\n")) + "\n")
@@ -390,7 +394,7 @@ func (t Table[T]) Show(c *Context, o Output, row T, verdict ...human.Mark) error
 			if mark, ok := value.(human.Mark); ok {
 				shown = c.paint(mark.Level, shown)
 			}
-			fmt.Fprintf(&b, "%-*s  %s\n", width, col.label(), shown)
+			b.WriteString(labels[i] + strings.Repeat(" ", width-len(labels[i])+2) + shown + "\n")
 		}
 		b.WriteString(blocks.String())
 	}

@@ -357,3 +357,12 @@ func TestValues(t *testing.T) {
 }
 
 func labels[T any](columns []Column[T]) []string { return lists.Map(columns, Column[T].label) }
+
+// TestDrawAlignsByDisplayWidth: a wide character takes two columns, and a colour takes none.
+func TestDrawAlignsByDisplayWidth(t *testing.T) {
+	mark := newColourMark()
+	red := mark + "31mbad" + mark + "0m"
+	var b bytes.Buffer
+	draw(&b, []string{"NAME", "STATE"}, [][]string{{"日本語", "ok"}, {red, "x"}, {"é", ""}}, map[int][]string{1: {"  below"}})
+	check(t, "table", b.String(), "NAME    STATE\n日本語  ok\n  below\n"+red+"     x\né\n")
+}

@@ -144,7 +144,12 @@ func encodeJSON(v any) ([]byte, error) {
 		text = []byte("null")
 	}
 	// Missing values are null, whatever their type.
-	text = emptyText().ReplaceAll(text, []byte(`":null$1`))
+	if bytes.Contains(text, []byte(`":""`)) {
+		text = emptyText().ReplaceAll(text, []byte(`":null$1`))
+	}
+	if isPlainLine(text) {
+		return text, err
+	}
 
 	// Escape the non-printing characters that encoding/json passes: a terminal may act on them.
 	var safe bytes.Buffer
