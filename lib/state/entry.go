@@ -55,6 +55,13 @@ func (s *Store) Entries(ctx context.Context, f EntryFilter, each func(*queue.Rec
 	})
 }
 
+// EntryNumbers returns the numbers of the records that the filter selects, in order, without reading their bodies. It
+// ignores Newest, Limit and Matches.
+func (s *Store) EntryNumbers(ctx context.Context, f EntryFilter) ([]uint64, error) {
+	where, args := f.where()
+	return getAll(ctx, s, column[uint64], `SELECT seq`+where+` ORDER BY seq`, args...)
+}
+
 // BaselineContaining returns the bodies of the baseline's entries that are short and contain text, oldest first. It
 // leaves out those that were cancelled.
 func (s *Store) BaselineContaining(ctx context.Context, text string) ([][]byte, error) {
@@ -133,4 +140,9 @@ func (s *Store) CountBetween(ctx context.Context, after, last uint64) (uint64, e
 func (s *Store) LastAttempts(ctx context.Context, op queue.OpID) ([]Attempt, error) {
 	return getAll(ctx, s, (*Attempt).columns, `SELECT `+attemptColumns+` FROM attempt
 		WHERE id IN (SELECT max(id) FROM attempt WHERE seq = ? AND epoch = ? GROUP BY node)`, op.Seq, op.Epoch)
+}
+
+// AttemptedEntries returns those numbers from first to last for which the history has an attempt, in any epoch.
+func (s *Store) AttemptedEntries(ctx context.Context, first, last uint64) (map[uint64]bool, error) {
+	return getPairs[uint64, bool](ctx, s, `SELECT DISTINCT seq, true FROM attempt WHERE seq BETWEEN ? AND ?`, first, last)
 }

@@ -264,9 +264,14 @@ func (s *Store) Record(ctx context.Context, seq uint64) (*queue.Record, error) {
 		return t.records(`SELECT `+recordColumns+` FROM log WHERE seq = ?`, []any{seq})
 	}))
 	if r == nil && err == nil {
-		err = fault.Hint(fault.New(fault.Failed, "no such entry %d in the queue", seq), "iwx-queue list --all")
+		err = NoSuchEntry(seq)
 	}
 	return r, err
+}
+
+// NoSuchEntry returns the error for a number beyond the end of the log.
+func NoSuchEntry(seq uint64) error {
+	return fault.Hint(fault.New(fault.Failed, "no such entry %d in the queue", seq), "iwx-queue list --all")
 }
 
 // Void is the effect of a void record: nodes go on without an entry.

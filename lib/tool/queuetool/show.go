@@ -93,32 +93,9 @@ func showTable() cli.Table[shown] {
 	}}
 }
 
-// Run shows the entry, and its state and output on each node.
+// Run shows the entries, and their state and output on each node.
 func (v *showVerb) Run(c *cli.Context, server anyServer) error {
 	f, err := entries.LoadFleet(c, server.Server, cluster.Selection{})
-	if err != nil {
-		return err
-	}
-	separator := ""
-	return entries.Each(c, server.Server, v.Entry, func(name entries.Name) error {
-		if v.Output.Human() {
-			c.Printf("%s", human.Text(separator))
-			separator = "\n"
-		}
-		return v.entry(c, server, f, name)
-	})
-}
-
-// entry shows one entry.
-func (v *showVerb) entry(c *cli.Context, server anyServer, f *entries.Fleet, name entries.Name) error {
-	if name.Held != 0 {
-		return v.held(c, server.Server, f, name.Held)
-	}
-	r, targets, err := entries.FindCommand(c, server.Server, name)
-	if err != nil {
-		return err
-	}
-	voids, err := server.Store.Voids(c, r.Seq, r.Seq)
 	if err != nil {
 		return err
 	}
@@ -126,33 +103,58 @@ func (v *showVerb) entry(c *cli.Context, server anyServer, f *entries.Fleet, nam
 	if err != nil {
 		return err
 	}
-	attempts, err := server.Store.LastAttempts(c, r.OpID)
+	selected, err := entries.Find(c, server.Server, v.Entry)
 	if err != nil {
 		return err
 	}
-	turns, err := server.Store.Turns(c, r.Seq)
-	if err != nil {
-		return err
+	w := &entryPrinter{showVerb: v, ctx: c, server: server.Server, fleet: f, names: names, table: v.table()}
+	if selected[0].Held == 0 {
+		return entries.EachDetail(c, server.Server, selected, w.entry)
 	}
-	p := f.Progress(targets, r.OpID, voids, attempts)
+	for _, name := range selected {
+		if err := w.held(name.Held); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// entryPrinter prints entries, and holds what is the same for all of a range.
+type entryPrinter struct {
+	*showVerb
+	ctx    *cli.Context
+	server *local.Server
+	fleet  *entries.Fleet
+	names  map[string]string // of the servers, by ID
+	table  cli.Table[shown]
+
+	hasPrinted bool
+}
+
+// entry shows an entry of the log.
+func (v *entryPrinter) entry(d *entries.Detail) error {
+	r, targets, voids := d.Record, d.Targets, d.Voids
+	p := v.fleet.Progress(targets, r.OpID, voids, d.Attempts)
 	s := &shown{
 		record: r, name: fmt.Sprint(r.Seq), state: progressMark(p, v.Output.Human()), total: p.Total, done: p.Done,
-		targets: targetNames(targets, names), nodes: entryStates(f, r, targets, voids, attempts, turns, names),
+		targets: targetNames(targets, v.names), nodes: entryStates(v.fleet, r, targets, voids, d.Attempts, d.Turns, v.names),
 	}
 	s.command, s.line = decodeCommand(r.Body, r.Erased)
 	if s.command != nil && !v.Output.Human() {
 		s.line = s.command.ScriptLine()
 	}
 	if v.Text {
-		addRunning(c, server.Server, f, r, s.nodes)
+		addRunning(v.ctx, v.server, v.fleet, r, s.nodes)
 	}
-	s.stub, _ = queue.DecodeCommand(r.Stub) // Most entries have none.
+	if r.Erased {
+		s.stub, _ = queue.DecodeCommand(r.Stub) // Not every erased entry has one.
+	}
 	for i := range voids {
 		if voids[i].Disposition == queue.Cancelled {
 			s.void = &voids[i]
 		}
 	}
-	return v.write(c, s)
+	return v.write(s)
 }
 
 // decodeCommand returns the command in a body, and its text on one line. If it is erased or unreadable,
@@ -161,63 +163,81 @@ func decodeCommand(body []byte, erased bool) (*queue.Command, string) {
 	if erased {
 		return nil, "(erased: all nodes have run it)"
 	}
-	command, _ := queue.DecodeCommand(body) // entries.CommandLine describes the error.
-	return command, entries.CommandLine(body)
+	command, err := queue.DecodeCommand(body)
+	if err != nil {
+		return nil, entries.CommandLine(body) // It describes the error.
+	}
+	return command, command.String()
 }
 
 // held shows a held command.
-func (v *showVerb) held(c *cli.Context, server *local.Server, f *entries.Fleet, id int64) error {
-	h, err := entries.FindHeld(c, server, id)
+func (v *entryPrinter) held(id int64) error {
+	h, err := entries.FindHeld(v.ctx, v.server, id)
 	if err != nil {
 		return err
 	}
-	names, err := server.NodeNames(c)
-	if err != nil {
-		return err
-	}
-	s := &shown{name: entries.HeldName(id), state: heldState(h), targets: targetNames(h.Targets, names), held: h}
-	s.total = f.Progress(h.Targets, queue.OpID{Seq: entries.Unnumbered}, nil, nil).Total
+	s := &shown{name: entries.HeldName(id), state: heldState(h), targets: targetNames(h.Targets, v.names), held: h}
+	s.total = v.fleet.Progress(h.Targets, queue.OpID{Seq: entries.Unnumbered}, nil, nil).Total
 	s.command, s.line = decodeCommand(h.Body, false)
-	return v.write(c, s)
+	return v.write(s)
 }
 
-// write prints the entry, for people with a table of the nodes below it, in JSON with a list of
-// them.
-func (v *showVerb) write(c *cli.Context, s *shown) error {
+// hasNodeTable reports whether the nodes get a table of their own below the entry, in place of a column.
+func (v *showVerb) hasNodeTable() bool { return v.Output.Human() && v.Output.Columns == nil }
+
+// table returns the columns of an entry for the chosen form of output.
+func (v *showVerb) table() cli.Table[shown] {
 	table := showTable()
-	replaced := cli.Column[shown]{Name: "old_files", Value: func(s shown) any {
+	if !v.hasNodeTable() {
+		table.Columns = append(table.Columns, cli.Column[shown]{Name: "replays", Value: func(s shown) any { return replays(s.nodes) }})
+	}
+	table.Columns = append(table.Columns, cli.Column[shown]{Name: "old_files", Value: func(s shown) any {
 		if s.record == nil || s.command == nil || s.command.Push() == nil {
 			return nil
 		}
 		return pushes.KeptIn(s.record.OpID)
+	}})
+	return table
+}
+
+// replayTable returns the columns of the table of nodes.
+func replayTable() cli.Table[replayed] {
+	return cli.Table[replayed]{Singular: "node", Plural: "nodes", Columns: []cli.Column[replayed]{
+		{Name: "node", Value: func(p replayed) any { return p.Node }},
+		{Name: "state", Value: func(p replayed) any { return p.mark }},
+		{Name: "attempts", Value: func(p replayed) any { return p.Attempts }},
+		{Name: "exit", Value: func(p replayed) any { return pointed(p.Exit) }},
+		{Name: "ended", Value: func(p replayed) any { return pointed(p.Ended) }},
+		{Name: "next_retry", Value: func(p replayed) any { return pointed(p.RetryAt) }},
+		{Name: "remark", Value: func(p replayed) any {
+			if p.Said == "" && p.blocked.WillNotHeal {
+				return p.Error + " (needs manual intervention)"
+			}
+			return cmp.Or(p.Said, p.Error, p.Note)
+		}, Wrap: true},
 	}}
-	if !v.Output.Human() || v.Output.Columns != nil {
+}
+
+// write prints the entry, for people with a table of the nodes below it, in JSON with a list of
+// them.
+func (v *entryPrinter) write(s *shown) error {
+	c := v.ctx
+	if v.hasPrinted && v.Output.Human() {
+		c.Printf("\n")
+	}
+	v.hasPrinted = true
+	if !v.hasNodeTable() {
 		if v.Text && (!v.Output.JSON || v.Output.Columns != nil && !slices.Contains(v.Output.Columns, "replays")) {
 			c.Warnf("the output is not among these columns; for scripts, use --json without -o")
 		}
-		table.Columns = append(table.Columns, cli.Column[shown]{Name: "replays", Value: func(s shown) any { return replays(s.nodes) }}, replaced)
-		return table.Show(c, v.Output, *s)
+		return v.table.Show(c, v.Output, *s)
 	}
-	table.Columns = append(table.Columns, replaced)
-	if err := table.Show(c, v.Output, *s); err != nil {
+	if err := v.table.Show(c, v.Output, *s); err != nil {
 		return err
 	}
 	if len(s.nodes) > 0 {
 		c.Printf("\n")
-		nodes := cli.Table[replayed]{Singular: "node", Plural: "nodes", Columns: []cli.Column[replayed]{
-			{Name: "node", Value: func(p replayed) any { return p.Node }},
-			{Name: "state", Value: func(p replayed) any { return p.mark }},
-			{Name: "attempts", Value: func(p replayed) any { return p.Attempts }},
-			{Name: "exit", Value: func(p replayed) any { return pointed(p.Exit) }},
-			{Name: "ended", Value: func(p replayed) any { return pointed(p.Ended) }},
-			{Name: "next_retry", Value: func(p replayed) any { return pointed(p.RetryAt) }},
-			{Name: "remark", Value: func(p replayed) any {
-				if p.Said == "" && p.blocked.WillNotHeal {
-					return p.Error + " (needs manual intervention)"
-				}
-				return cmp.Or(p.Said, p.Error, p.Note)
-			}, Wrap: true},
-		}}
+		nodes := replayTable()
 		if err := nodes.Write(c, cli.Output{Exact: v.Output.Exact}, s.nodes); err != nil {
 			return err
 		}

@@ -111,12 +111,11 @@ func commandsInRange(ctx context.Context, server *local.Server, first, last Name
 	if _, _, err := FindRecord(ctx, server, last); err != nil {
 		return nil, err
 	}
+	numbers, err := server.Store.EntryNumbers(ctx, state.EntryFilter{Kind: queue.KindCommand, After: first.Seq - 1, Last: last.Seq})
 	var names []Name
-	filter := state.EntryFilter{Kind: queue.KindCommand, After: first.Seq - 1, Last: last.Seq}
-	err := server.Store.Entries(ctx, filter, func(r *queue.Record) error {
-		names = append(names, Name{Seq: r.Seq, Epoch: first.Epoch})
-		return nil
-	})
+	for _, seq := range numbers {
+		names = append(names, Name{Seq: seq, Epoch: first.Epoch})
+	}
 	return names, err
 }
 
@@ -143,20 +142,35 @@ func FindRecord(ctx context.Context, server *local.Server, name Name) (*queue.Re
 	if err != nil {
 		return nil, queue.Targets{}, err
 	}
-	if name.Epoch != 0 && name.Epoch != r.Epoch {
-		return nil, queue.Targets{}, fault.Hint(fault.New(fault.Failed, "entry %d belongs to epoch %d, not %d", r.Seq, r.Epoch, name.Epoch), "iwx-queue show %s", r.OpID)
-	}
-	targets, err := queue.DecodeTargets(r.Targets)
+	targets, err := recordTargets(r, name)
 	return r, targets, err
+}
+
+// recordTargets returns the targets of a record. It fails if the name is that of an entry in another epoch.
+func recordTargets(r *queue.Record, name Name) (queue.Targets, error) {
+	if name.Epoch != 0 && name.Epoch != r.Epoch {
+		return queue.Targets{}, fault.Hint(fault.New(fault.Failed, "entry %d belongs to epoch %d, not %d", r.Seq, r.Epoch, name.Epoch), "iwx-queue show %s", r.OpID)
+	}
+	return queue.DecodeTargets(r.Targets)
 }
 
 // FindCommand is FindRecord, and fails for a record that is not a command.
 func FindCommand(ctx context.Context, server *local.Server, name Name) (*queue.Record, queue.Targets, error) {
-	r, targets, err := FindRecord(ctx, server, name)
+	r, err := server.Store.Record(ctx, name.Seq)
+	if err != nil {
+		return nil, queue.Targets{}, err
+	}
+	targets, err := commandTargets(r, name)
+	return r, targets, err
+}
+
+// commandTargets is recordTargets, and fails for a record that is not a command.
+func commandTargets(r *queue.Record, name Name) (queue.Targets, error) {
+	targets, err := recordTargets(r, name)
 	if err == nil && (r.Kind != queue.KindCommand || r.IsChange()) {
 		err = fault.Hint(fault.New(fault.Failed, "entry %d is not a command but an internal %s record", r.Seq, r.KindName()), "iwx-queue log")
 	}
-	return r, targets, err
+	return targets, err
 }
 
 // CommandLine returns the command in the body of a record on one line, or a remark in parentheses if it
