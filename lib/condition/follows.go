@@ -79,7 +79,7 @@ var causes = []struct {
 	{cause: UnwritableMariaDB, here: []Pattern{service("mariadb")}, anywhere: []Pattern{{Kind: KindFailover}, {Kind: KindReplica}}},
 	{cause: UnwritableDatabase, anywhere: []Pattern{selfTest(PartDatabase), FailedPoolCheck}},
 	{cause: UnwritableDatabase, here: []Pattern{duty("database accounts", "query limit", "primary", "health")}},
-	{cause: Pattern{Kind: KindReplica}, here: []Pattern{duty("replica", "relay logs")}},
+	{cause: Pattern{Kind: KindReplica}, here: []Pattern{duty("replica", "relay logs", "mirror")}},
 	{cause: FailedSelfTests, anywhere: []Pattern{FailedPoolCheck}},
 	{cause: StoppedNFS, here: []Pattern{service("nfs-server")}, anywhere: []Pattern{BrokenMount, selfTest(PartShare), FailedPoolCheck}},
 	{

@@ -29,11 +29,14 @@ func (a *Admitter) Run(ctx context.Context) error {
 		return lists.Map(a.Rules.Members(), func(n cluster.Registration) string { return n.Address.String() })
 	}
 	admitted, due := addresses(), true // the previous daemon may not have finished
-	for !a.Server.Sandboxed() && ctx.Err() == nil {
+	for ctx.Err() == nil {
 		changed, all := a.Rules.Changed(), addresses()
 		waiting := slices.DeleteFunc(slices.Clone(all), func(addr string) bool { return slices.Contains(admitted, addr) })
 		if due || len(waiting) > 0 {
 			err := daemon.Round(ctx, a.Log, "cannot create the database accounts for new nodes", func(ctx context.Context) error {
+				if a.Server.Sandboxed() {
+					return nil
+				}
 				if err := cmp.Or(atomicfile.Write(a.Server.NoDatabase, []byte(strings.Join(waiting, " ")), 0o600), AdmitServers(ctx, a.Server.Latest())); err != nil {
 					return err
 				}

@@ -11,7 +11,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
-	"iwx/lib/sys/panics"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/wait"
 )
 
@@ -89,8 +89,14 @@ func (k *CertificateKeeper) Run(ctx context.Context) error {
 		}
 		pause := at.Sub(now)
 		early := k.Server.IsManager() && now.Before(current.NotBefore) // signed while the clock was ahead: no node accepts it
-		if pause <= 0 || early || k.hasOldKey(current) {
-			err := panics.Try(k.Log, "certificate renewal", func() error { return k.renewNow(ctx) })
+		isDue := pause <= 0 || early || k.hasOldKey(current)
+		err := daemon.QuietRound(ctx, k.Log, "cannot renew the certificate", func(ctx context.Context) error {
+			if !isDue {
+				return nil // This ends an earlier failure, once a tool has renewed it.
+			}
+			return k.renewNow(ctx)
+		})
+		if isDue {
 			if ctx.Err() != nil {
 				return nil
 			}

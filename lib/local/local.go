@@ -178,7 +178,7 @@ func (s *Server) KeepState(ctx context.Context, log *slog.Logger, now func() tim
 		if round%int(checkpointEvery/checkEvery) != 0 {
 			continue
 		}
-		err := s.Store.Checkpoint(ctx)
+		err := daemon.QuietRound(ctx, log, "cannot checkpoint the state's write-ahead log", s.Store.Checkpoint)
 		if err != nil && !failed && ctx.Err() == nil {
 			log.Error("cannot checkpoint the state's write-ahead log", "error", err)
 		}

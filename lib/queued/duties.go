@@ -206,6 +206,12 @@ func (d *daemonBase) commonDuties(watchers []watcher) []daemon.Member {
 	if s.Sandboxed() {
 		return list
 	}
+	return append(list, d.machineDuties()...)
+}
+
+// machineDuties returns the duties that concern the kernel and the disks of the whole machine, and so do not run with --root.
+func (d *daemonBase) machineDuties() []daemon.Member {
+	s, log := d.Server, d.log
 	// Check the profile when somebody removes one of its virtual IPs from an interface.
 	vips := &vip.Watcher{Log: log, OnMissing: d.keeper.CheckNow, Wanted: func(ctx context.Context) ([]netip.Addr, error) {
 		saved, err := s.Store.Profile().Load(ctx)
@@ -215,11 +221,11 @@ func (d *daemonBase) commonDuties(watchers []watcher) []daemon.Member {
 		return vip.Of(saved.Desired.Document), nil
 	}}
 	watchRules := func(ctx context.Context) error { return relayhost.Watch(ctx, d.keeper.Desired) }
-	return append(list,
+	return []daemon.Member{
 		duty("addresses", vips.Run),
 		d.while("relay rules", d.hasRelay, func(ctx context.Context) error {
 			return daemon.Repeat(ctx, log, "cannot watch the relay's rules", eachSecond, watchRules)
 		}),
 		duty("ballast", reserve.Ballast{Dir: s.Reserve, Log: log}.Run),
-	)
+	}
 }

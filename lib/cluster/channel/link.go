@@ -1,6 +1,7 @@
 package channel
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -11,6 +12,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/wait"
 )
 
@@ -65,8 +67,9 @@ func (l *Link) Run(ctx context.Context, services Services) error {
 	case <-l.answered: // The epoch is known from now on.
 	case <-ctx.Done():
 	}
+	isManagerUp := true
 	for ctx.Err() == nil {
-		conn, err := l.open(ctx)
+		conn, err := l.connect(ctx, isManagerUp)
 		if err == nil {
 			hangUp := func() { conn.Close() }
 			l.hangUp.Store(&hangUp)
@@ -78,8 +81,22 @@ func (l *Link) Run(ctx context.Context, services Services) error {
 		}
 		if wait.Sleep(ctx, pause) == nil && err != nil {
 			l.node.Log.Debug("cannot open the channel to the manager", "error", err)
-			_, _ = wait.For(ctx, l.answered, channelLongestPause)
+			isManagerUp, _ = wait.For(ctx, l.answered, channelLongestPause)
 		}
 	}
 	return nil
+}
+
+// connect opens the channel. A failure only counts against this duty if the manager has just answered a poll.
+func (l *Link) connect(ctx context.Context, isManagerUp bool) (io.ReadWriteCloser, error) {
+	var conn io.ReadWriteCloser
+	var openErr error
+	err := daemon.QuietRound(ctx, l.node.Log, "cannot open the channel to the manager", func(ctx context.Context) error {
+		conn, openErr = l.open(ctx)
+		if isManagerUp {
+			return openErr
+		}
+		return nil
+	})
+	return conn, cmp.Or(err, openErr)
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
 )
@@ -29,7 +30,7 @@ func WatchFacts(root string, address netip.Addr, log *slog.Logger) *FactWatcher 
 	if address.IsValid() {
 		f.given = []netip.Addr{address}
 	}
-	f.read()
+	_ = f.read() // Run tries again, and reports the error.
 	return f
 }
 
@@ -41,14 +42,14 @@ func (f *FactWatcher) Changed() <-chan struct{} { return f.changed }
 
 // read reads the facts about this server, and sets f.changed if they differ from the last ones. It leaves out
 // users and services, which only a join needs. It logs each error once.
-func (f *FactWatcher) read() {
+func (f *FactWatcher) read() error {
 	read, err := host.Read(f.root, f.given...)
 	if err != nil {
 		if err.Error() != f.failed {
 			f.failed = err.Error()
-			f.log.Warn("cannot read this server's system information", "error", err)
+			f.log.Warn(factsFailure, "error", err)
 		}
-		return
+		return err
 	}
 	f.failed = ""
 	read.Users, read.Services = nil, nil
@@ -56,12 +57,15 @@ func (f *FactWatcher) read() {
 		f.latest.Store(&read)
 		f.changed.Set()
 	}
+	return nil
 }
+
+const factsFailure = "cannot read this server's system information"
 
 // Run looks for changes until ctx ends.
 func (f *FactWatcher) Run(ctx context.Context) error {
 	for wait.Sleep(ctx, wait.Beat(10*time.Second)) == nil {
-		f.read()
+		_ = daemon.QuietRound(ctx, f.log, factsFailure, func(context.Context) error { return f.read() })
 	}
 	return nil
 }

@@ -1,13 +1,14 @@
 package replay
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/host"
-	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
 
@@ -39,6 +40,20 @@ type Facts interface {
 	Changed() <-chan struct{} // receives when Facts has changed
 }
 
+// round reports once. If the manager is silent or refuses the node itself, the fetcher has a condition for that. So the
+// round only counts as failed if the report is at fault.
+func (r *Reporter) round(ctx context.Context) error {
+	var sendErr error
+	err := daemon.QuietRound(ctx, r.Log, "cannot report to the manager", func(ctx context.Context) error {
+		sendErr = r.Once(ctx)
+		if cluster.ReasonOf(sendErr) == cluster.RefusedMalformed {
+			return sendErr
+		}
+		return nil
+	})
+	return cmp.Or(err, sendErr)
+}
+
 // Run reports until ctx is done.
 func (r *Reporter) Run(ctx context.Context) error {
 	if err := r.Replayer.WaitLoaded(ctx); err != nil {
@@ -58,7 +73,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 	tries := newTries()
 	for {
 		began := r.Replayer.Now()
-		err := panics.Try(r.Log, "report to the manager", func() error { return r.Once(ctx) })
+		err := r.round(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"iwx/lib/converge"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
@@ -102,11 +103,11 @@ func (w *Watcher) Run(ctx context.Context) error {
 // not healthy. It is not safe for concurrent use.
 func (w *Watcher) Once(ctx context.Context) time.Duration {
 	var mounts []Mount
-	err := panics.Try(w.log, "mount list", func() (err error) { mounts, err = w.mounts(ctx); return err })
+	err := daemon.Round(ctx, w.log, "cannot check the mounts", func(ctx context.Context) (err error) {
+		mounts, err = w.mounts(ctx)
+		return err
+	})
 	if err != nil {
-		if ctx.Err() == nil {
-			w.log.Error("cannot check the mounts", "error", err)
-		}
 		return checkEvery
 	}
 	w.mu.Lock()

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"iwx/lib/lb/health"
-	"iwx/lib/sys/panics"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/wait"
 )
 
@@ -54,7 +54,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 		if w.Alive != nil {
 			w.Alive()
 		}
-		err := panics.Try(w.Log, "listening socket check", func() error { return w.readAndReport(ctx) })
+		err := daemon.QuietRound(ctx, w.Log, "cannot report the listening sockets to the manager", w.readAndReport)
 		if ctx.Err() != nil {
 			return nil
 		}

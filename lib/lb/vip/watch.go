@@ -10,6 +10,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
@@ -30,10 +31,9 @@ const settleFor = 20 * time.Millisecond // after a change, for others that come 
 func (w *Watcher) Run(ctx context.Context) error {
 	tries := wait.Backoff{First: 5 * time.Second, Max: 30 * time.Second}
 	for {
-		err := panics.Try(w.Log, "address watch", func() error { return w.listen(ctx, tries.Reset) })
-		if ctx.Err() == nil {
-			w.Log.Error("cannot watch for address changes", "error", err)
-		}
+		_ = daemon.Round(ctx, w.Log, "cannot watch for address changes", func(ctx context.Context) error {
+			return w.listen(ctx, tries.Reset)
+		})
 		if wait.Sleep(ctx, tries.Failed(0)) != nil {
 			return nil
 		}

@@ -9,6 +9,7 @@ import (
 
 	"iwx/lib/mail/guard"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
@@ -45,24 +46,33 @@ func GuardEndpoints(root string) (at guard.Endpoints) {
 
 // RunGuard runs the service whenever the server below root has mail, until ctx ends.
 func RunGuard(ctx context.Context, root string, service *guard.Service) error {
-	const poll = 2 * time.Second
+	const failure = "cannot limit password guessing"
 	reported := ""
-	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; pause = wait.Beat(poll) {
-		at := GuardEndpoints(root)
-		if !at.Logins.IsValid() {
-			continue
-		}
-		current, stop := context.WithCancel(ctx)
-		go panics.Catch(func() error {
-			defer stop()
-			onBeat := func(time.Duration) time.Duration { return wait.Beat(poll) }
-			return wait.Until(current, onBeat, func() (bool, error) { return GuardEndpoints(root) != at, nil })
-		})
-		if err := service.Serve(current, at); err != nil && ctx.Err() == nil && err.Error() != reported {
+	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; pause = wait.Beat(guardPoll) {
+		err := daemon.QuietRound(ctx, service.Log, failure, func(ctx context.Context) error { return serveGuard(ctx, root, service) })
+		if err != nil && ctx.Err() == nil && err.Error() != reported {
 			reported = err.Error()
-			service.Log.Warn("cannot limit password guessing", "error", err)
+			service.Log.Warn(failure, "error", err)
 		}
-		stop()
 	}
 	return nil
+}
+
+// guardPoll is how often the guard looks for a change of its endpoints.
+const guardPoll = 2 * time.Second
+
+// serveGuard runs the service until its endpoints change. It returns at once if there are none.
+func serveGuard(ctx context.Context, root string, service *guard.Service) error {
+	at := GuardEndpoints(root)
+	if !at.Logins.IsValid() {
+		return nil
+	}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	go panics.Catch(func() error {
+		defer stop()
+		onBeat := func(time.Duration) time.Duration { return wait.Beat(guardPoll) }
+		return wait.Until(ctx, onBeat, func() (bool, error) { return GuardEndpoints(root) != at, nil })
+	})
+	return service.Serve(ctx, at)
 }

@@ -16,8 +16,8 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer/control"
 	"iwx/lib/site/running"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
 
@@ -93,7 +93,10 @@ func (r *Readiness) Run(ctx context.Context) error {
 	for endpoint.Files(r.Server.Health).Wanted() {
 		began := r.Server.Now()
 		var readiness endpoint.Readiness
-		err := panics.Try(r.Log, "readiness check", func() (err error) { readiness, err = r.save(); return err })
+		err := daemon.QuietRound(ctx, r.Log, "cannot update the health endpoint", func(context.Context) (err error) {
+			readiness, err = r.save()
+			return err
+		})
 		took := r.Server.Now().Sub(began)
 		switch {
 		case err != nil && err.Error() != lastLogged:

@@ -69,25 +69,31 @@ func (p *RollingPools) Participation(ctx context.Context) (map[string]lb.Partici
 // when the report changes, so that the entry goes on as soon as a node is drained.
 func (p *RollingPools) Run(ctx context.Context) error {
 	worker := p.Watchdog.Worker("pools", 30*time.Second)
-	var refreshed time.Time
+	var refreshed time.Time // the last time that it succeeded
 	for wait.Sleep(ctx, askEvery) == nil {
 		worker.Alive()
-		changed := p.Rules.Changed()
-		if !p.Rules.Rolling() {
+		changed, isRolling := p.Rules.Changed(), p.Rules.Rolling()
+		_ = daemon.Round(ctx, p.Log, "cannot advance the rolling entry", func(ctx context.Context) error {
+			if !isRolling {
+				return nil // This ends an earlier failure.
+			}
+			// Refresh now and then without a change too: a time limit may be over.
+			now := p.Server.Now()
+			if !p.ask(ctx, now) && now.Sub(refreshed) < time.Second {
+				return nil
+			}
+			if err := p.Rules.Refresh(ctx); err != nil {
+				return err
+			}
+			refreshed = now
+			return nil
+		})
+		if !isRolling {
 			p.mu.Lock()
 			p.reportedAt, p.since = time.Time{}, time.Time{}
 			p.mu.Unlock()
 			_, _ = wait.For(ctx, changed, wait.Beat(daemon.SafetyNet))
-			continue
 		}
-		// Refresh now and then without a change too: a time limit may be over.
-		_ = daemon.Try(ctx, p.Log, "cannot advance the rolling entry", func(ctx context.Context) error {
-			if now := p.Server.Now(); p.ask(ctx, now) || now.Sub(refreshed) >= time.Second {
-				refreshed = now
-				return p.Rules.Refresh(ctx)
-			}
-			return nil
-		})
 	}
 	return nil
 }

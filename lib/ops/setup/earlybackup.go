@@ -26,12 +26,15 @@ type EarlyBackup struct {
 func (b *EarlyBackup) Run(ctx context.Context) error {
 	const every, afterFailure = time.Minute, 15 * time.Minute
 	pause, known := every, b.passwordFiles()
-	for b.Server.HasSystemd() {
+	for {
 		if _, err := wait.For(ctx, b.Due, pause); err != nil {
-			break
+			return nil
 		}
 		pause = every
 		err := daemon.Round(ctx, b.Log, "cannot create a backup for the first nodes or the standby", func(ctx context.Context) error {
+			if !b.Server.HasSystemd() {
+				return nil
+			}
 			lacks, err := b.Server.Store.NeedsBackup(ctx, b.Server.Now())
 			files := b.passwordFiles()
 			if err == nil && !lacks {
@@ -49,7 +52,6 @@ func (b *EarlyBackup) Run(ctx context.Context) error {
 			pause = afterFailure
 		}
 	}
-	return nil
 }
 
 // passwordFiles returns the paths of the files with passwords. The log carries the settings, but not these files.

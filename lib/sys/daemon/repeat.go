@@ -30,11 +30,22 @@ func WithRecorder(ctx context.Context, record Recorder) context.Context {
 
 // Round is Try for work that is repeated until it succeeds, so that a lasting failure is reported; see WithRecorder.
 func Round(ctx context.Context, log *slog.Logger, failure string, do func(context.Context) error) error {
+	return recordRound(ctx, failure, func() error { return Try(ctx, log, failure, do) })
+}
+
+// QuietRound is Round for a caller that logs the error itself, such as only when it changes. A panic is always logged.
+func QuietRound(ctx context.Context, log *slog.Logger, failure string, do func(context.Context) error) error {
+	return recordRound(ctx, failure, func() error {
+		return panics.Try(log, failure, func() error { return do(ctx) })
+	})
+}
+
+func recordRound(ctx context.Context, failure string, run func() error) error {
 	record, isRecorded := ctx.Value(recorderKey{}).(Recorder)
 	if !isRecorded {
-		return Try(ctx, log, failure, do)
+		return run()
 	}
-	return record(failure, func() error { return Try(ctx, log, failure, do) })
+	return record(failure, run)
 }
 
 // Repeat calls Round at once, and again after each pause. It returns nil when ctx ends.

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
 )
@@ -29,10 +30,11 @@ const ballastFiles = 2000
 // until ctx ends.
 func (b Ballast) Run(ctx context.Context) error {
 	for wait.Sleep(ctx, wait.Beat(time.Second)) == nil {
-		changed, err := b.adjust()
-		if err != nil {
-			b.Log.Warn("cannot adjust the ballast", "error", err)
-		}
+		changed := 0
+		err := daemon.Round(ctx, b.Log, "cannot adjust the ballast", func(context.Context) (err error) {
+			changed, err = b.adjust()
+			return err
+		})
 		if changed < 0 || err != nil {
 			_ = wait.Sleep(ctx, 30*time.Second) // A writer that is still running gets only one part, and then fails.
 		}

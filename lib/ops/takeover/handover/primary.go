@@ -87,7 +87,7 @@ func (p *Primary) KeepWritable(ctx context.Context) error {
 		}
 		return wait.Beat(databaseCheck)
 	}
-	return daemon.Repeat(ctx, p.Log, "cannot check MariaDB", pause, func(ctx context.Context) error {
+	keep := func(ctx context.Context) error {
 		c := p.Cluster()
 		if c == nil || p.yielding() {
 			return nil
@@ -114,8 +114,14 @@ func (p *Primary) KeepWritable(ctx context.Context) error {
 			p.Log.Warn("waiting to make MariaDB the primary", "reason", err)
 		}
 		last = fmt.Sprint(err)
-		return nil
-	})
+		return err
+	}
+	for {
+		err := daemon.QuietRound(ctx, p.Log, "cannot make MariaDB the primary", keep)
+		if wait.Sleep(ctx, pause(err)) != nil {
+			return nil
+		}
+	}
 }
 
 // Monitor runs a takeover.Monitor until ctx ends.

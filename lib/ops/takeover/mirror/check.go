@@ -32,7 +32,7 @@ type lastCheck struct {
 // lock of the mirror.
 func (c *Copier) checkStandby(ctx context.Context, spec *standby.Spec, recipient string, thorough bool, status *cluster.MirrorStatus) {
 	done, took := c.Replayer.Status().Done, wait.Stopwatch()
-	_ = daemon.Try(ctx, c.Log, "cannot check the database replica", func(ctx context.Context) error { return c.keepReplica(ctx, spec, status) })
+	_ = daemon.Round(ctx, c.Log, "cannot check the database replica", func(ctx context.Context) error { return c.keepReplica(ctx, spec, status) })
 	_ = daemon.Round(ctx, c.Log, "cannot check what this standby lacks", func(ctx context.Context) error {
 		return c.surveyStandby(ctx, spec, recipient, thorough, status)
 	})
