@@ -23,6 +23,15 @@ func Reported(n *cluster.Node) (list []condition.Condition) {
 	return list
 }
 
+// labelStandbyHints labels the hints that the standby has sent about its copies, and about what it lacks.
+func labelStandbyHints(n *cluster.Node, list []condition.Condition) {
+	for i, c := range list {
+		if c.Kind == condition.KindMirror || c.Kind == condition.KindReplica || c.Kind == condition.KindStandby {
+			list[i] = c.ReportedBy(n.Name)
+		}
+	}
+}
+
 // ofOwnBoard returns the conditions that this server's board has about the server itself.
 func ofOwnBoard(server *local.Server) []condition.Condition {
 	list, err := server.Conditions()

@@ -39,6 +39,7 @@ func Conditions(ctx context.Context, server *local.Server, n *cluster.Node) ([]c
 		}
 	}
 	if server.IsManager() {
+		labelStandbyHints(n, list)
 		list = append(list, Reported(n)...)
 		if !n.Certificate.Expires.IsZero() {
 			list = append(list, certificateCondition(n.Name, false, n.Certificate.Expires, server.Now()))
@@ -169,9 +170,9 @@ func mirrorCondition(m *cluster.MirrorStatus, now time.Time) condition.Condition
 			c.Detail += "; " + human.Size(m.Received) + " so far"
 		}
 	}
-	reason, hint := m.Error, "if this persists, check the journal on {node}: journalctl -u iwx-queued"
+	reason, hint := m.Error, "on {node}, if this persists: journalctl -u iwx-queued"
 	if m.Missed == standby.NoRoom {
-		reason, hint = cmp.Or(reason, m.Missed), "delete files on the manager, or free up space on {node}: df -h; df -i"
+		reason, hint = cmp.Or(reason, m.Missed), "on {node}, free up space, or else delete files on the manager: df -h; df -i"
 	}
 	if !m.IsOld(now) {
 		usual := time.Minute

@@ -61,6 +61,7 @@ func (r *inspection) reportFailover() error {
 		if d = rows[i].Status.Failover.Decision; f.Broken && d.State == failover.Ready {
 			d.Reason += "; it would also replace a broken manager"
 		}
+		d.Hint = condition.Condition{Hint: d.Hint}.ReportedBy(rows[i].Name).Here().Hint
 	}
 	r.addFailover(d)
 	return nil
