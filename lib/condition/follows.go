@@ -40,6 +40,7 @@ var (
 	FullDisk        = Pattern{Kind: KindDisk, States: []string{"full"}}
 	BrokenMount     = Pattern{Kind: KindStorage, States: []string{"hung", "missing"}}
 	StoppedNFS      = Pattern{Kind: KindStorage, States: []string{"not served"}}
+	OpenHomes       = Pattern{Kind: KindStorage, States: []string{"unsafe"}}
 	SilentWebServer = Pattern{Kind: KindWebServer}
 	FailedSelfTest  = Pattern{Kind: KindSelfTest, States: []string{"failed"}}
 	FailedSelfTests = Pattern{Kind: KindSelfTest, States: []string{"failed on all servers"}}

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"iwx/lib/condition"
 	"iwx/lib/converge/storage"
 	"iwx/lib/database"
 	"iwx/lib/database/replication"
@@ -84,7 +85,9 @@ func (m *managerDaemon) duties() []daemon.Member {
 	readiness := &balancer.Readiness{Server: s, Log: log, Keeper: m.keeper, Mounts: m.mounts.Health}
 	stopped := &balancer.Stopped{Server: s, Cluster: known, Switching: switching}
 	findWAL := func(ctx context.Context) error { return sitehost.FindWAL(ctx, s) }
-	closeHomes := func(ctx context.Context) error { return sitehost.CloseHomes(ctx, s) }
+	closeHomes := s.Board.Watcher("homes", func(ctx context.Context, _ []condition.Condition) ([]condition.Condition, error) {
+		return sitehost.CloseHomes(ctx, s)
+	})
 	findKeys := func(ctx context.Context) error { return sitehost.FindIgnoredKeys(ctx, s) }
 	askParents := func(ctx context.Context) error { return dnsops.AskParents(ctx, s) }
 	endLockGrace := func(context.Context) error {

@@ -63,13 +63,10 @@ func (r *inspection) managerChecks() []check {
 		{"baseline", infallible(r.reportBaseline)},
 		{"cron", r.ask(sitehost.CronConditions)},
 		{"held jobs", r.ask(sitehost.HeldJobConditions)},
-		{"SQLite", r.ask(sitehost.WALConditions)},
-		{"homes", r.ask(sitehost.OpenHomeConditions)},
-		{"SSH keys", r.ask(sitehost.IgnoredKeyConditions)},
 		{"network", r.reportNetwork},
 		{"balancer", r.reportBalancer},
 		{"failover", r.reportFailover},
-		{"this server", r.ask(nodestatus.OfManager)},
+		{"this server", r.ask(managerConditions)},
 		{"backlog", r.ask(catchup.Conditions)},
 		{"certificates", r.ask(certstatus.Conditions)},
 		{"DNSSEC", r.ask(dnsops.SigningConditions)},
@@ -160,6 +157,15 @@ func (r *inspection) standInForDaemon() error {
 		}
 	}
 	return nil
+}
+
+// managerConditions returns what the manager has in common with its nodes, including its board.
+func managerConditions(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
+	list, err := nodestatus.OfManager(ctx, server)
+	if err != nil {
+		return list, err
+	}
+	return sitehost.SearchAgain(ctx, server, list)
 }
 
 // readUsage finds out what the cluster uses.

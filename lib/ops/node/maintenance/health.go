@@ -135,6 +135,9 @@ func (v *view) healthy(named ...string) error {
 		if c.Kind == condition.KindSelfTest && c.Severity == condition.Warning { // A customer can cause that.
 			continue
 		}
+		if condition.OpenHomes.Matches(c) { // The storage still works.
+			continue
+		}
 		if essential(c.Kind) && (c.Severity != condition.OK || c.Temporary) {
 			return v.problem(c)
 		}

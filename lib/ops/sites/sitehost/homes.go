@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"path"
-	"path/filepath"
 
 	"iwx/lib/condition"
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/site/vhost"
-	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/input"
 )
 
@@ -27,19 +25,17 @@ func Homes(server *local.Server) (account.Homes, error) {
 	return account.Homes{Root: server.Root}, nil
 }
 
-// openHomesFile names a directory of homes that CloseHomes cannot restrict, as JSON. It is missing if there is none.
-func openHomesFile(server *local.Server) string { return filepath.Join(server.Run, "open-homes.json") }
-
 // CloseHomes restricts the directories of all users. A new one is restricted from the start, but an upgrade, a restore or
-// a copy to other storage can bring directories without an access control list.
-func CloseHomes(ctx context.Context, server *local.Server) error {
+// a copy to other storage can bring directories without an access control list. It returns a warning if the storage
+// cannot keep users apart.
+func CloseHomes(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
 	rows, err := server.Store.Sites(ctx)
 	if err != nil || len(rows) == 0 {
-		return err
+		return nil, err
 	}
 	homes, err := Homes(server)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	parents := map[string]bool{}
 	for i := range rows {
@@ -48,13 +44,14 @@ func CloseHomes(ctx context.Context, server *local.Server) error {
 	first, last := server.Config.Site.UIDs()
 	ids := site.UIDs{First: first, Last: last}
 	open, err := input.Wait(ctx, func() (string, error) { return closeParents(homes, parents, ids) }) // The share can hang.
-	if err != nil {
-		return err
+	if err != nil || open == "" {
+		return nil, err
 	}
-	if open == "" {
-		return atomicfile.Remove(openHomesFile(server))
-	}
-	return atomicfile.WriteJSON(openHomesFile(server), open)
+	return []condition.Condition{{
+		Kind: condition.KindStorage, Item: open, State: "unsafe", Severity: condition.Warning,
+		Detail: "it has no access control lists, so only their own file modes protect customers from each other's cron jobs and shells",
+		Hint:   "turn on ACLs for this file system, see iwx-storage(7); then run: systemctl restart iwx-queued",
+	}}, nil
 }
 
 // closeParents restricts the homes in some directories. It returns one of these in which several users stay exposed to
@@ -70,17 +67,4 @@ func closeParents(homes account.Homes, parents map[string]bool, ids site.UIDs) (
 		}
 	}
 	return open, errors.Join(failures...)
-}
-
-// OpenHomeConditions returns a warning if CloseHomes has found that the storage cannot keep users apart.
-func OpenHomeConditions(_ context.Context, server *local.Server) ([]condition.Condition, error) {
-	var parent string
-	if atomicfile.ReadJSON(openHomesFile(server), &parent) != nil || parent == "" {
-		return nil, nil
-	}
-	return []condition.Condition{{
-		Kind: condition.KindStorage, Item: parent, State: "unsafe", Severity: condition.Warning,
-		Detail: "it has no access control lists, so only their own file modes protect customers from each other's cron jobs and shells",
-		Hint:   "turn on ACLs for this file system, see iwx-storage(7); then run: systemctl restart iwx-queued",
-	}}, nil
 }

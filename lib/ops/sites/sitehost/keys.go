@@ -4,48 +4,24 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"slices"
 
 	"iwx/lib/condition"
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/state"
-	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
-	"iwx/lib/sys/lists"
 )
 
 // This file tells the status of SSH keys in the homes of sites, which sshd ignores. Their owners may expect them to work,
-// or an intruder may have put them there. As with WAL mode, the daemon searches all sites, and the status looks again at
-// those that it has found.
+// or an intruder may have put them there.
 
-// ignoredKeysFile has the domains of those sites, as JSON.
-func ignoredKeysFile(server *local.Server) string {
-	return filepath.Join(server.Run, "ignored-keys.json")
-}
+const stateIgnoredKeys = "ignored keys"
 
-// FindIgnoredKeys searches all homes, and records the result for IgnoredKeyConditions.
+// FindIgnoredKeys searches all homes, and sets a note on the daemon's board for each user that has such keys.
 func FindIgnoredKeys(ctx context.Context, server *local.Server) error {
-	found, err := withIgnoredKeys(ctx, server, func(*site.Site) bool { return true })
-	if err != nil {
-		return err
-	}
-	if len(found) == 0 {
-		return atomicfile.Remove(ignoredKeysFile(server))
-	}
-	domains := lists.Map(found, func(c condition.Condition) string { return c.Item })
-	return atomicfile.WriteJSON(ignoredKeysFile(server), domains)
-}
-
-// IgnoredKeyConditions returns a note for each user that FindIgnoredKeys has found, and that still has such keys.
-func IgnoredKeyConditions(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
-	var domains []string
-	if !server.IsManager() || atomicfile.ReadJSON(ignoredKeysFile(server), &domains) != nil || len(domains) == 0 {
-		return nil, nil
-	}
-	return withIgnoredKeys(ctx, server, func(s *site.Site) bool { return slices.Contains(domains, s.Domain) })
+	return searchAll(ctx, server, "SSH keys", withIgnoredKeys)
 }
 
 // withIgnoredKeys returns the notes for the chosen sites, one for each user.
@@ -66,7 +42,7 @@ func withIgnoredKeys(ctx context.Context, server *local.Server, chosen func(*sit
 				continue
 			}
 			list = append(list, condition.Condition{
-				Kind: condition.KindSites, Item: s.Domain, State: "ignored keys", Advice: true,
+				Kind: condition.KindSites, Item: s.Domain, State: stateIgnoredKeys, Advice: true,
 				Detail: fmt.Sprintf("sshd ignores %s in %s/.ssh; delete them, or if you trust them: iwx-site key add %s FILE",
 					human.JoinAtMost(ignored, 5), s.Home, s.Domain),
 			})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"slices"
 
 	"iwx/lib/condition"
 	"iwx/lib/converge/storage"
@@ -13,40 +12,17 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/state"
-	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/input"
 )
 
-// This file tells the status of sites that use SQLite's WAL mode in a cluster with nodes. Searching all sites takes too
-// long for the status, so the manager's daemon does that, and the status looks again at those that it has found.
+// This file tells the status of sites that use SQLite's WAL mode in a cluster with nodes.
 
-// walFile has the domains of those sites, as JSON.
-func walFile(server *local.Server) string { return filepath.Join(server.Run, "sqlite-wal.json") }
+const stateWAL = "unsafe"
 
-// FindWAL searches all sites, and records the result for WALConditions.
+// FindWAL searches all sites, and sets a warning on the daemon's board for each that uses WAL mode.
 func FindWAL(ctx context.Context, server *local.Server) error {
-	found, err := inWALMode(ctx, server, func(*site.Site) bool { return true })
-	if err != nil {
-		return err
-	}
-	if len(found) == 0 {
-		return atomicfile.Remove(walFile(server))
-	}
-	var domains []string
-	for _, c := range found {
-		domains = append(domains, c.Item)
-	}
-	return atomicfile.WriteJSON(walFile(server), domains)
-}
-
-// WALConditions returns a warning for each site that FindWAL has found, and that still uses WAL mode.
-func WALConditions(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
-	var domains []string
-	if !server.IsManager() || atomicfile.ReadJSON(walFile(server), &domains) != nil || len(domains) == 0 {
-		return nil, nil
-	}
-	return inWALMode(ctx, server, func(s *site.Site) bool { return slices.Contains(domains, s.Domain) })
+	return searchAll(ctx, server, "SQLite", inWALMode)
 }
 
 // inWALMode returns the warnings for the chosen sites, one for each user.
@@ -92,7 +68,7 @@ func WALWarning(s *site.Site, file string) condition.Condition {
 		}
 	}
 	return condition.Condition{
-		Kind: condition.KindSites, Item: s.Domain, State: "unsafe", Severity: condition.Warning,
+		Kind: condition.KindSites, Item: s.Domain, State: stateWAL, Severity: condition.Warning,
 		Detail: fmt.Sprintf("%.200q uses SQLite's WAL mode, which loses writes between servers", file),
 		Hint:   hint + "set the same journal mode in the application, or use MariaDB; see iwx-site-files(7)",
 	}

@@ -1,0 +1,55 @@
+package sitehost
+
+import (
+	"context"
+	"slices"
+
+	"iwx/lib/condition"
+	"iwx/lib/local"
+	"iwx/lib/site"
+)
+
+// Searching the files of all sites takes too long for the status, so the manager's daemon does that now and then. The
+// status only looks again at the sites that it has found, so that a repair shows at once.
+
+// search returns what it finds in the chosen sites. The item of each condition is a site's domain.
+type search func(ctx context.Context, server *local.Server, chosen func(*site.Site) bool) ([]condition.Condition, error)
+
+// searchAll sets the results for all sites on the board. It is not a watcher, because the board would take a search of
+// many sites for one that hangs.
+func searchAll(ctx context.Context, server *local.Server, name string, find search) error {
+	found, err := find(ctx, server, func(*site.Site) bool { return true })
+	if err != nil {
+		return err
+	}
+	server.Board.Set(name, found)
+	return nil
+}
+
+// SearchAgain brings the results of FindWAL and FindIgnoredKeys among the manager's conditions up to date. After an error,
+// the earlier results stay.
+func SearchAgain(ctx context.Context, server *local.Server, list []condition.Condition) ([]condition.Condition, error) {
+	list, err := replaceFindings(ctx, server, list, stateWAL, inWALMode)
+	if err != nil {
+		return list, err
+	}
+	return replaceFindings(ctx, server, list, stateIgnoredKeys, withIgnoredKeys)
+}
+
+func replaceFindings(ctx context.Context, server *local.Server, list []condition.Condition, state string, find search) ([]condition.Condition, error) {
+	isFinding := condition.Pattern{Kind: condition.KindSites, States: []string{state}}.Matches
+	domains := map[string]bool{}
+	for _, c := range list {
+		if isFinding(c) {
+			domains[c.Item] = true
+		}
+	}
+	if len(domains) == 0 {
+		return list, nil
+	}
+	present, err := find(ctx, server, func(s *site.Site) bool { return domains[s.Domain] })
+	if err != nil {
+		return list, err
+	}
+	return append(slices.DeleteFunc(list, isFinding), present...), nil
+}
