@@ -4,6 +4,7 @@ package queued
 
 import (
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"os/exec"
@@ -24,6 +25,7 @@ import (
 	"iwx/lib/ops/sites/reload"
 	"iwx/lib/ops/sites/upkeep"
 	"iwx/lib/ops/takeover"
+	"iwx/lib/state"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/daemon"
@@ -41,6 +43,9 @@ func Run(c *cli.Context, once bool) error {
 	c.Context = database.WithPoller(c.Context, &database.Poller{Ask: direct.Ask})
 	takeover.ReportAtStart(c, &local.Server{Paths: host.At(c.Root)})
 	s, err := local.Open(c)
+	if errors.Is(err, state.ErrLost) && !once {
+		return fault.WithCode(err, fault.Config) // Restarts would not help, and could get in the way of the restore.
+	}
 	if err != nil && !once {
 		err = daemon.StartError(err)
 	}

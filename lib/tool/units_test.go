@@ -75,9 +75,13 @@ func TestUnitsEnd(t *testing.T) {
 	}
 	for _, name := range files {
 		text := string(file(t, name))
-		condition := regexp.MustCompile(`\nConditionPathExists=(.*\n)`).FindStringSubmatch(text)
-		if condition != nil && strings.Contains(text, "\nRestart=") && !strings.Contains(text, "\nExecCondition=test -e "+condition[1]) {
-			t.Errorf("%s lacks ExecCondition=test -e %s", filepath.Base(name), condition[1])
+		var tests []string
+		for _, condition := range regexp.MustCompile(`(?m)^ConditionPathExists=\|?(.*)$`).FindAllStringSubmatch(text, -1) {
+			tests = append(tests, "-e "+condition[1])
+		}
+		want := "ExecCondition=test " + strings.Join(tests, " -o ")
+		if tests != nil && strings.Contains(text, "\nRestart=") && !strings.Contains(text, "\n"+want+"\n") {
+			t.Errorf("%s lacks %s", filepath.Base(name), want)
 		}
 	}
 }

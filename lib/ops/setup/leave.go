@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -166,6 +167,11 @@ func HoldMail(ctx context.Context, root string, log *slog.Logger) {
 func (d *Departure) UndoSetup(ctx context.Context) (err error) {
 	server := &teardown.Setup{Paths: d.Server.Paths, Store: d.Server.Store, OwnUnit: local.DaemonUnit}
 	_ = wait.Until(ctx, leaveTries().Failed, func() (bool, error) {
+		// After a lost state, the keys are older than its notes. They would look like another loss.
+		if err = os.RemoveAll(d.Server.PKI); err != nil {
+			d.Log.Error("cannot remove the keys of this server", "error", err)
+			return false, nil
+		}
 		var kept []string
 		if kept, err = server.All(context.WithoutCancel(ctx)); err != nil {
 			d.Log.Error("cannot undo the setup of this server", "error", err)
