@@ -74,11 +74,46 @@ func (v *trafficVerb) Run(c *cli.Context, server *local.Server) error {
 	if early {
 		c.Notef("requests have only been counted since %s", began)
 	}
+	if err := v.noteLostManager(c, server); err != nil {
+		return err
+	}
 	late, err := lateServers(c, server, end, tolerated)
 	if err != nil || late == nil {
 		return err
 	}
 	return fault.Hint(fault.New(fault.Unhealthy, "request counts are missing: %s", strings.Join(late, ", ")), "iwx-node status")
+}
+
+// shortestGap is longer than a switchover takes. That loses no counts, because it begins with a backup.
+const shortestGap = 5 * time.Minute
+
+// noteLostManager says if the figures lack what the previous manager served after the backup from which this one has
+// taken over. Unlike late counts, those never arrive, so the exit code stays 0.
+func (v *trafficVerb) noteLostManager(c *cli.Context, server *local.Server) error {
+	takeover, err := server.Store.Takeover(c)
+	if err != nil || takeover == nil || takeover.Backup.IsZero() {
+		return err
+	}
+	replaced, err := server.Store.EpochBegan(c)
+	if err != nil {
+		return err
+	}
+	if note := lostManagerNote(takeover.Backup.Local(), replaced.Local(), v.Month); note != "" {
+		c.Notef("%s", note)
+	}
+	return nil
+}
+
+// lostManagerNote returns "" if the time between a backup and the takeover does not matter for a month, or with "" for any.
+func lostManagerNote(backup, replaced time.Time, month string) string {
+	if replaced.Sub(backup) < shortestGap {
+		return ""
+	}
+	if month != "" && (month < backup.Format(monthLayout) || month > replaced.Format(monthLayout)) {
+		return ""
+	}
+	const layout = "2006-01-02 15:04"
+	return fmt.Sprintf("the requests that the lost manager served between %s and %s are missing", backup.Format(layout), replaced.Format(layout))
 }
 
 // read returns the counts that the arguments ask for. In the monthly list of all sites, a site without

@@ -41,3 +41,16 @@ func TestTrafficOfAMonthIsComplete(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestLostManagerNote(t *testing.T) {
+	backup := time.Date(2026, time.December, 31, 3, 0, 0, 0, time.UTC)
+	const note = "the requests that the lost manager served between 2026-12-31 03:00 and 2027-01-01 01:00 are missing"
+	for month, want := range map[string]string{"": note, "2026-11": "", "2026-12": note, "2027-01": note, "2027-02": ""} {
+		if got := lostManagerNote(backup, backup.Add(22*time.Hour), month); got != want {
+			t.Errorf("month %q: got %q, want %q", month, got, want)
+		}
+	}
+	if got := lostManagerNote(backup, backup.Add(time.Minute), ""); got != "" {
+		t.Errorf("after a switchover: %q", got)
+	}
+}
