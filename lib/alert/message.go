@@ -278,6 +278,19 @@ func oneLine(text string) string {
 	return fault.Shorten(strings.Join(strings.Fields(text), " "), longLine)
 }
 
+// JobFailed returns the message that the job of a timer has failed, for a cluster without alerts. log has its last lines.
+func JobFailed(is *cluster.Identity, unit, log string, now time.Time) Message {
+	hints := []string{
+		"on " + is.Name + ": iwx-cluster-setup status",
+		"to get alerts about all problems: iwx-cluster-setup config set alert.mail=ADDRESS",
+	}
+	return Write(is.ClusterName, is.Name, &Situation{}, []News{{
+		Told:    Told{Server: is.Name, Verdict: unit + " has failed", Since: now},
+		Say:     unit,
+		Problem: &Problem{Text: strings.Split(strings.TrimSpace(log), "\n"), Hints: hints},
+	}}, now)
+}
+
 // Test returns the message of iwx-node alert test.
 func Test(cluster, from string) Message {
 	return Message{

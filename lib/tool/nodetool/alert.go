@@ -154,6 +154,9 @@ const journalLimit = 10 * time.Second
 // settings may be the cause, so it falls back to the last valid ones in the state. If a standby has replaced this
 // manager, it reports that instead.
 func (v *alertFailedVerb) Run(c *cli.Context) error {
+	if slices.Contains([]string{"iwx-backup", "iwx-snapshot", "iwx-verify"}, v.Unit) {
+		return v.tellRoot(c)
+	}
 	server := local.At(c)
 	if server.HasSystemd() && recovers(c, server, v.Unit+".service") {
 		return nil
@@ -188,10 +191,33 @@ func (v *alertFailedVerb) Run(c *cli.Context) error {
 	if atomicfile.Exists(server.DaemonAlerted) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(c, journalLimit)
+	log := lastLines(c, "--identifier="+v.Unit)
+	return sendOnce(c, server.DaemonAlerted, ways, alert.Failed(server.Identity, v.Unit, log, c.Now()))
+}
+
+// lastLines returns the end of the journal entries that an argument of journalctl(1) selects, or "" if it cannot be read.
+func lastLines(ctx context.Context, selection string) string {
+	ctx, cancel := context.WithTimeout(ctx, journalLimit)
 	defer cancel()
-	output, _ := command.New(ctx, "journalctl", "--identifier="+v.Unit, "--lines=4", "--output=cat", "--no-pager").Output() // the message comes without it too
-	return sendOnce(c, server.DaemonAlerted, ways, alert.Failed(server.Identity, v.Unit, string(output), c.Now()))
+	output, _ := command.New(ctx, "journalctl", selection, "--lines=4", "--output=cat", "--no-pager").Output()
+	return string(output)
+}
+
+// tellRoot mails root that the job of a timer has failed, as cron would, but at most once a day. It leaves that to the
+// daemon if alerts are set up.
+func (v *alertFailedVerb) tellRoot(c *cli.Context) error {
+	server, err := local.Open(c)
+	if err != nil {
+		return err
+	}
+	configured := alert.Spec(server.Config.Alert)
+	if !server.IsManager() || len(configured.Channels()) > 0 {
+		return nil
+	}
+	marker := filepath.Join(server.Run, v.Unit+"-alerted-"+c.Now().Format(time.DateOnly))
+	toRoot := alert.Spec{Mail: []string{"root"}}
+	log := lastLines(c, "_SYSTEMD_UNIT="+v.Unit+".service")
+	return sendOnce(c, marker, toRoot.Channels(), alert.JobFailed(server.Identity, v.Unit, log, c.Now()))
 }
 
 // reportUnusableState sends the alert of a server whose state is damaged or lost, which is why its daemon has failed. The
