@@ -511,8 +511,10 @@ func (p *promotion) prepare() error {
 	if err := u.adoptState(p.Host, p.Identity.NodeID, standby.Files(mirrorDir(p.Server), mailserver.Mailboxes)); err != nil {
 		return err
 	}
-	if err := u.store.ForgetProblems(p.Ctx); err != nil {
-		return err
+	if !former.Planned { // The backup of a switchover is only seconds old, so its problems are still open.
+		if err := u.store.ForgetProblems(p.Ctx); err != nil {
+			return err
+		}
 	}
 	if err := log.add(p.Ctx, u.store, p.Now()); err != nil {
 		return err
