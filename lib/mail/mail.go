@@ -83,7 +83,7 @@ type HostedDomain struct {
 	Lists
 }
 
-// Host returns the name under which mail programs find the servers of a domain.
+// Host returns the name under which mail clients find the servers of a domain.
 func Host(domain string) string { return "mail." + domain }
 
 // Directory holds the data about the cluster's mail that each server gets.

@@ -18,6 +18,7 @@ import (
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/wait"
 )
 
 // setAside is the directory in Mailboxes for those of former owners. No domain can have this name.
@@ -95,6 +96,41 @@ func MoveMailbox(ctx context.Context, root, account, name string, now time.Time)
 		return former, nil, errors.Join(fmt.Errorf("move %s to %s: %w", from, to, err), os.Remove(to))
 	}
 	return former, finish, errors.Join(atomicfile.SyncDir(filepath.Dir(from)), atomicfile.SyncDir(filepath.Dir(to)))
+}
+
+// quotaWait is how long Dovecot gets to notice a new quota. It looks at the file of accounts once a second.
+const quotaWait = 10 * time.Second
+
+// AwaitQuota waits until Dovecot applies a quota to an account, in bytes or 0 for none.
+func AwaitQuota(ctx context.Context, root, account string, quota int64) error {
+	if atomicfile.IsMissing(filepath.Join(home(root, account), "Maildir")) {
+		return nil // It cannot be full, and doveadm would create it.
+	}
+	return wait.Retry(ctx, quotaWait, wait.Every(100*time.Millisecond), func(ctx context.Context) error {
+		limit, err := quotaKiB(ctx, root, account)
+		if err != nil {
+			return err
+		}
+		if limit != (quota+1023)>>10 {
+			return errors.New("the mail server still has the old quota")
+		}
+		return nil
+	})
+}
+
+// quotaKiB returns the quota that Dovecot has for an account, rounded up, or 0 if there is none.
+func quotaKiB(ctx context.Context, root, account string) (int64, error) {
+	out, err := command.Output(ctx, "doveadm", "-c", Config(root), "-f", "tab", "quota", "get", "-u", account)
+	if err != nil {
+		return 0, err
+	}
+	for line := range strings.Lines(string(out)) {
+		// The columns are quota name, type, value and limit.
+		if cells := strings.Split(line, "\t"); len(cells) > 3 && cells[1] == "STORAGE" && cells[3] != "-" {
+			return strconv.ParseInt(cells[3], 10, 64)
+		}
+	}
+	return 0, nil
 }
 
 // Usage returns the bytes that accounts use, as their quota counts them. An account that Dovecot has no figure for

@@ -1,7 +1,7 @@
 // Package mailserver has Dovecot and Postfix serve the cluster's mailboxes.
 //
 // One server has the mailboxes, the manager. The others run the same programs in front of it: Dovecot
-// passes the connections of mail programs on, and Postfix the mail. So no mailbox is open on two servers,
+// passes the connections of mail clients on, and Postfix the mail. So no mailbox is open on two servers,
 // and clients can use any of them. While the manager is down, mail waits on the nodes.
 //
 // Everything that the programs read is made by functions of a Spec and a mail.Directory: DovecotConf,

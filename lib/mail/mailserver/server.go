@@ -299,7 +299,7 @@ func (p Places) baseDir(ctx context.Context) (string, error) {
 	return dir, err
 }
 
-// Kick ends the connections of mail programs to an account, if Dovecot runs.
+// Kick ends the connections of mail clients to an account, if Dovecot runs.
 func Kick(ctx context.Context, root, address string) error {
 	p := PlacesAt(root)
 	dir, err := p.baseDir(ctx)

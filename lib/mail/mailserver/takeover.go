@@ -155,9 +155,15 @@ func queueID(header []byte) string {
 	return ""
 }
 
-// Retry has Postfix try its deferred mail now, if it has the settings of a cluster.
-func Retry(ctx context.Context, root string) {
-	if p := PlacesAt(root); p.isOurs() {
-		_, _ = command.Output(ctx, "postqueue", "-c", p.Postfix, "-f") // otherwise it does so later
+// Retry is RetryNow for a caller that does not depend on it, since Postfix otherwise tries again later.
+func Retry(ctx context.Context, root string) { _ = RetryNow(ctx, root) }
+
+// RetryNow has Postfix try its deferred mail now, if it has the settings of a cluster.
+func RetryNow(ctx context.Context, root string) error {
+	p := PlacesAt(root)
+	if !p.isOurs() {
+		return nil
 	}
+	_, err := command.Output(ctx, "postqueue", "-c", p.Postfix, "-f")
+	return err
 }

@@ -44,7 +44,7 @@ func newApplier(s *local.Server, now func() time.Time) *mailserver.Applier {
 	}}
 }
 
-// identityOf returns what a server's mail programs use of its keys.
+// identityOf returns what a server's mail services use of its keys.
 func identityOf(s *local.Server) (id mailserver.Identity, err error) {
 	keys := pki.Store{Dir: s.PKI}
 	encode := func(kind string, der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}) }

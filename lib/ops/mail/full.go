@@ -12,8 +12,8 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
-	"iwx/lib/sys/wait"
 )
 
 // Dovecot opens every mailbox to measure it, so the status keeps the result for a while, and limits how long it waits.
@@ -85,9 +85,10 @@ func findFullMailboxes(ctx context.Context, server *local.Server) ([]fullMailbox
 	return full, nil
 }
 
-// FollowQuota is called once the manager's mail server has a new quota for an account. It has the status measure the
-// mailboxes again, and Postfix retry its queue if that has mail for the account.
-func FollowQuota(ctx context.Context, server *local.Server, account string) error {
+// FollowQuota is called once the manager's mail server has a new quota for an account, in bytes or 0 for none. It has the
+// status measure the mailboxes again, and Postfix retry its queue if that has mail for the account. The quota is set either
+// way, so it only warns if that retry fails.
+func FollowQuota(ctx context.Context, server *local.Server, account string, quota int64) error {
 	if err := atomicfile.Remove(measurementFile(server)); err != nil {
 		return err
 	}
@@ -95,10 +96,12 @@ func FollowQuota(ctx context.Context, server *local.Server, account string) erro
 	if !slices.ContainsFunc(queue, func(w mailserver.Waiting) bool { return !w.Held && mail.Base(w.To) == account }) {
 		return nil
 	}
-	// Dovecot looks at the file of accounts once a second.
-	if err := wait.Sleep(ctx, time.Second); err != nil {
-		return err
+	err := mailserver.AwaitQuota(ctx, server.Root, account, quota)
+	if err == nil {
+		err = mailserver.RetryNow(ctx, server.Root)
 	}
-	mailserver.Retry(ctx, server.Root)
-	return nil
+	if err != nil && ctx.Err() == nil {
+		server.Warnf("cannot retry the queued mail for %s now: %s; Postfix will do so later", account, fault.Message(err))
+	}
+	return ctx.Err()
 }

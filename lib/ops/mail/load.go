@@ -9,7 +9,7 @@ import (
 	"iwx/lib/sys/human"
 )
 
-// This file has the conditions that the mail programs of the manager and of the nodes have in common.
+// This file has the conditions that the mail servers of the manager and of the nodes have in common.
 
 // LateMail reports the mail that has waited too long. It is only a note while a mistyped address could explain it.
 func LateMail(late mail.Late) []condition.Condition {

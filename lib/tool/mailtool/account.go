@@ -86,7 +86,7 @@ func (m *mailboxes) checkFree(name string) error {
 	}
 }
 
-// printSettings prints what to enter in a mail program: RFC 8314 §3.
+// printSettings prints what to enter in a mail client: RFC 8314 §3.
 func printSettings(c *cli.Context, a *mail.Address) error {
 	return c.Printf("User name  %s\nIncoming   IMAP, %[2]s, port 993, SSL/TLS\nOutgoing   SMTP, %[2]s, port 465, SSL/TLS\n", a.Name, mail.Host(mail.Domain(a.Name)))
 }
@@ -165,7 +165,7 @@ func (v *editVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil || v.Quota == "" {
 		return err
 	}
-	return mailops.FollowQuota(c, m.Server, a.Name)
+	return mailops.FollowQuota(c, m.Server, a.Name, quota)
 }
 
 // readSendAs parses the arguments of --send-as and --no-send-as. An address in one of the cluster's domains must exist.

@@ -128,7 +128,7 @@ type showVerb struct {
 	Address string `arg:"" complete:"address" help:"The address."`
 }
 
-// Run shows an address, and for people what to enter in a mail program.
+// Run shows an address, and for people what to enter in a mail client.
 func (v *showVerb) Run(c *cli.Context, m *mailboxes) error {
 	name, err := mail.ParseAny(v.Address)
 	if err != nil {

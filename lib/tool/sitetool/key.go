@@ -72,7 +72,7 @@ func (v *keyAddVerb) Run(c *cli.Context, server *local.Server) error {
 var keyStart = input.Pattern(`(?:^|\s)(?:ssh|ecdsa|sk)-[\w@.-]+\s+AAAA|^(?:ssh|ecdsa|sk)-[\w@.-]+$`)
 
 // readKeys parses the public SSH keys in a text, and returns each once. It accepts pasted text: a line can
-// have several keys, and a key can be broken over lines, as mail programs do. It ignores empty lines and
+// have several keys, and a key can be broken over lines, as mail clients do. It ignores empty lines and
 // comments. name is that of the file, for errors.
 func readKeys(ctx context.Context, name, text string) (keys []site.Key, err error) {
 	type entry struct {

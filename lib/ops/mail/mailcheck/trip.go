@@ -145,7 +145,7 @@ func (d *domainChecker) serverCheck(item, server, what string, err error) {
 type trip struct {
 	now            func() time.Time
 	name, password string
-	host           string // that mail programs connect to
+	host           string // that mail clients connect to
 	untrusted      error  // what they say of its certificate
 }
 
@@ -181,7 +181,7 @@ func (t *trip) dial(ctx context.Context, addr netip.Addr, port uint16, secure bo
 	return conn, conn.SetDeadline(t.now().Add(connectionLimit))
 }
 
-// verify is tls.Config.VerifyConnection. It accepts any certificate, and keeps the fault of one that mail programs
+// verify is tls.Config.VerifyConnection. It accepts any certificate, and keeps the fault of one that mail clients
 // do not.
 func (t *trip) verify(state tls.ConnectionState) error {
 	options := x509.VerifyOptions{DNSName: t.host, Intermediates: x509.NewCertPool(), CurrentTime: t.now()}
