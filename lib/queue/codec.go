@@ -29,6 +29,9 @@ type field struct {
 	value any
 }
 
+// roomForRest is what encode leaves free after a large field, so that the small ones behind it cause no copy of the body.
+const roomForRest = 512
+
 // encode returns a body. Its fields are (tag, length, bytes), so that a reader can tell an unknown
 // field from a truncated one. Empty texts, numbers that are 0, false flags and nil bytes are left out; empty
 // elements of a list and empty bytes are not.
@@ -36,6 +39,7 @@ func encode(fields []field) []byte {
 	body := []byte{bodyVersion}
 	for _, f := range fields {
 		add := func(value []byte) {
+			body = slices.Grow(body, len(value)+min(len(value), roomForRest))
 			body = binary.AppendUvarint(body, f.tag)
 			body = binary.AppendUvarint(body, uint64(len(value)))
 			body = append(body, value...)
@@ -78,7 +82,8 @@ func encode(fields []field) []byte {
 	return body
 }
 
-// decode sets the fields from a body that encode returned. what names the body in errors.
+// decode sets the fields from a body that encode returned. what names the body in errors. Fields of bytes can be
+// megabytes long, so they share their memory with the body.
 func decode(what string, body []byte, fields []field) error {
 	if len(body) == 0 {
 		return fmt.Errorf("%w: empty", errMalformed)
@@ -120,7 +125,7 @@ func (f field) set(value []byte) (err error) {
 	case *[]string:
 		*to = append(*to, string(value))
 	case *[]byte:
-		*to = append([]byte{}, value...)
+		*to = slices.Clip(value)
 	case *Hash:
 		if copy(to[:], value) != len(to) {
 			err = errMalformed
@@ -161,15 +166,23 @@ func (c *Command) fields(umask, timeout, queuedAt *uint64) []field {
 }
 
 // Encode returns the body of a command: the bytes that are hashed, stored and
-// shipped. It fails when the result is over MaxBody.
+// shipped. It fails when the result is over MaxBody; in a push, only the files are limited to that.
 func (c *Command) Encode() ([]byte, error) {
 	body := c.encode()
-	if len(body) > MaxBody {
+	if !c.fits(len(body)) {
 		return nil, fault.Hint(
 			fault.New(fault.Usage, "the command and its standard input total %d bytes; the limit is %d", len(body), MaxBody),
 			"put the data on the shared storage and queue a command that reads it from there")
 	}
 	return body, nil
+}
+
+// fits reports whether an entry has room for the command, whose body has size bytes.
+func (c *Command) fits(size int) bool {
+	if size <= MaxBody {
+		return true
+	}
+	return len(c.Stdin) <= MaxBody && size <= MaxBody+extraForPush && c.Push() != nil
 }
 
 func (c *Command) encode() []byte {
@@ -179,7 +192,7 @@ func (c *Command) encode() []byte {
 }
 
 // DecodeCommand reads what Encode wrote. An error wraps ErrNewer when a later
-// version of iwx wrote it.
+// version of iwx wrote it. The standard input is a part of body, not a copy.
 func DecodeCommand(body []byte) (*Command, error) {
 	c := &Command{}
 	umask, timeout, queuedAt := uint64(1), uint64(0), uint64(0)

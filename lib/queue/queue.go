@@ -26,6 +26,10 @@ import (
 const (
 	MaxBody = 8 << 20 // bytes of one encoded command, standard input included
 	MaxPage = 1 << 20 // bytes of bodies in one page, unless one entry is larger
+
+	// extraForPush is how far a push may exceed MaxBody, so that its files alone can have that size. It has room for the
+	// longest check and reload. The nodes of every release accept a page with up to 1 MiB more than MaxBody.
+	extraForPush = 512 << 10
 )
 
 // Hash is a SHA-256 sum.

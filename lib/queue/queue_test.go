@@ -50,6 +50,18 @@ func TestCommandRoundTrip(t *testing.T) {
 	}
 }
 
+// TestLargestPush: the files of a push can have MaxBody bytes, and no more.
+func TestLargestPush(t *testing.T) {
+	for size, fits := range map[int]bool{MaxBody: true, MaxBody + 1: false} {
+		push := &Push{Items: []Item{{Kind: ItemFile, Path: "/etc/large", Content: make([]byte, size)}}}
+		c := &Command{}
+		c.Argv, c.Env, c.Stdin = push.Command()
+		if _, err := c.Encode(); (err == nil) != fits {
+			t.Errorf("a file of %d bytes: got %v", size, err)
+		}
+	}
+}
+
 func TestCommandTooLarge(t *testing.T) {
 	c := &Command{Argv: []string{"cat"}, Stdin: make([]byte, MaxBody)}
 	_, err := c.Encode()

@@ -1,6 +1,7 @@
 package install
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -23,7 +24,7 @@ import (
 // Limits of a push. The list of its items has to fit into the arguments of a program.
 const (
 	MaxItems = 5000          // files, links and directories
-	MaxEntry = queue.MaxBody // bytes in one entry
+	MaxEntry = queue.MaxBody // bytes of the files in one entry
 	maxTotal = 32 * MaxEntry // bytes in all entries, if separate files need several
 	tooMuch  = "put the data on the shared storage, and queue a command that copies it from there"
 )
@@ -234,19 +235,37 @@ func (r *Reader) readFile(path string) ([]byte, fs.FileInfo, error) {
 	}
 	defer f.Close()
 	limit := cmp.Or(r.maxFile, MaxEntry)
-	content, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
-	switch r.size += int64(len(content)); {
-	case len(content) > limit:
-		err = fault.Hint(fault.New(fault.Usage, "%s exceeds the limit of %d bytes per entry", path, limit), tooMuch)
-	case r.size > maxTotal:
-		err = ErrTooLarge()
+
+	// A buffer that has to grow takes several times the file's size. The size is only a guess, since the file may change.
+	var content bytes.Buffer
+	content.Grow(int(min(info.Size(), int64(limit))) + bytes.MinRead)
+	if _, err := content.ReadFrom(io.LimitReader(f, int64(limit)+1)); err != nil {
+		return nil, nil, err
 	}
-	return content, info, err
+	if content.Len() > limit {
+		return nil, nil, fault.Hint(fault.New(fault.Usage, "%s exceeds the limit of %d bytes per entry", path, limit), tooMuch)
+	}
+	r.size += int64(content.Len())
+	if r.size > maxTotal && r.hasDirectory() {
+		return nil, nil, ErrTooLarge()
+	}
+	if r.size > maxTotal {
+		return nil, nil, errTooLarge("the files exceed the limit of %s in total", maxTotal)
+	}
+	return content.Bytes(), info, nil
 }
 
-// ErrTooLarge returns the error for files that do not fit into one entry together.
-func ErrTooLarge() error {
-	return fault.Hint(fault.New(fault.Usage, "the files exceed the limit of %s per push", human.Size(MaxEntry)), "push them in parts, or "+tooMuch)
+// hasDirectory reports whether a directory is being pushed. Its files cannot be divided among several entries.
+func (r *Reader) hasDirectory() bool {
+	isPushed := func(it queue.Item) bool { return it.Kind == queue.ItemDir || it.Kind == queue.ItemTree }
+	return r.maxFile == 0 && slices.ContainsFunc(r.Items, isPushed)
+}
+
+// ErrTooLarge returns the error for files that have to be in one entry, and do not fit.
+func ErrTooLarge() error { return errTooLarge("the files exceed the limit of %s per push", MaxEntry) }
+
+func errTooLarge(format string, limit int64) error {
+	return fault.Hint(fault.New(fault.Usage, format, human.Size(limit)), "push them in parts, or "+tooMuch)
 }
 
 // put adds the item with its attributes. A directory that has only been a parent so far keeps its place.

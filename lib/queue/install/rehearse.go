@@ -55,7 +55,7 @@ func (j *journal) notePushed(p *queue.Push) (changed bool) {
 	present := map[string]bool{}
 	for _, it := range p.Items {
 		present[it.Path] = true
-		digest := queue.Hash(sha256.Sum256(fmt.Appendf(nil, "%s %o %d %d %s", it.Kind, it.Mode, it.UID, it.GID, it.Content)))
+		digest := itemDigest(it)
 		if it.Kind != queue.ItemParent && j.Pushed[it.Path] != digest {
 			j.Pushed[it.Path] = digest
 			changed = true
@@ -69,4 +69,12 @@ func (j *journal) notePushed(p *queue.Push) (changed bool) {
 		}
 	}
 	return changed
+}
+
+// itemDigest identifies a version of an item. It makes no copy of the content.
+func itemDigest(it queue.Item) queue.Hash {
+	hash := sha256.New()
+	fmt.Fprintf(hash, "%s %o %d %d ", it.Kind, it.Mode, it.UID, it.GID)
+	hash.Write(it.Content)
+	return queue.Hash(hash.Sum(nil))
 }

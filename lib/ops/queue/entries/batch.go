@@ -50,8 +50,11 @@ func NewBatch(ctx context.Context, server *local.Server, audience Audience) (*Ba
 // Add appends a command to the batch. It fails if the command is too large for an entry.
 func (b *Batch) Add(command *queue.Command) error {
 	body, err := command.Encode()
+	if err != nil {
+		return err
+	}
 	b.Drafts = append(b.Drafts, state.Draft{Kind: queue.KindCommand, Targets: b.Targets, Body: body, Sensitive: command.Sensitive})
-	return err
+	return nil
 }
 
 // Queue appends the entries to the log in one transaction, wakes the daemon, and says what it has queued.
