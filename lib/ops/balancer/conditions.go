@@ -17,8 +17,9 @@ import (
 )
 
 // Conditions returns the conditions of load balancing for the status of the cluster, given the results of Report: those of
-// the engine and of each server. A policy has one of its own only if no server is left for it.
-func Conditions(b *client.Balancing, report *lb.Report, daemonOff bool) []condition.Condition {
+// the engine and of each server. A policy has one of its own only if no server is left for it. newcomers has the names of
+// the nodes that have only just joined, which is no problem while they are on their way into the pools.
+func Conditions(b *client.Balancing, report *lb.Report, daemonOff bool, newcomers []string) []condition.Condition {
 	if daemonOff {
 		return []condition.Condition{{
 			Kind: condition.KindEngine, State: "not controlled", Severity: condition.Failed,
@@ -37,7 +38,36 @@ func Conditions(b *client.Balancing, report *lb.Report, daemonOff bool) []condit
 			pools = append(pools, pool)
 		}
 	}
+	for i := range members {
+		members[i].hasJustJoined = slices.Contains(newcomers, members[i].Name)
+	}
 	return Summary(report, pools, members)
+}
+
+// addLimit is how long AwaitMembers waits. A healthy server needs a second or two.
+const addLimit = 10 * time.Second
+
+// AwaitMembers waits until the servers have entered the pools of new policies, or have failed their checks. It gives up
+// silently, because the status explains a server that stays out.
+func AwaitMembers(ctx context.Context, b *client.Balancing, added []lb.Policy) {
+	if b.Setup.Stopped || b.Setup.External || !b.Balancer().Runs() || !b.QueueDaemon().Runs() {
+		return
+	}
+	defer b.AnnounceIfSlow("wait for the servers to enter the pools")()
+	_ = b.Await(ctx, addLimit, func(r *lb.Report) bool {
+		for _, p := range added {
+			at := slices.IndexFunc(r.Services, func(s lb.ServiceReport) bool { return s.Policy.Key() == p.Key() })
+			if at < 0 {
+				return false
+			}
+			for _, m := range r.Services[at].Members {
+				if (Member{MemberReport: m, Service: &r.Services[at]}).isOnItsWay() {
+					return false
+				}
+			}
+		}
+		return true
+	})
 }
 
 // commonFailure returns why a policy's check fails, if it has several servers and none passes. Servers that are off, or
@@ -145,6 +175,8 @@ type Member struct {
 	lb.MemberReport
 	Service *lb.ServiceReport
 	drained time.Time // since when it gets no new connections; zero: it does
+
+	hasJustJoined bool
 }
 
 // Members returns a row for each server of each policy in the report, with the time at which its drain
@@ -220,7 +252,19 @@ func (l Member) Condition() condition.Condition {
 	case stateUnknown:
 		c.Severity, c.Hint = condition.Unknown, ""
 	}
+	if l.hasJustJoined && l.isOnItsWay() {
+		c.Severity, c.Temporary, c.Hint = condition.OK, true, ""
+	}
 	return c
+}
+
+// isOnItsWay reports whether a server has neither entered the pool nor failed its check.
+func (l Member) isOnItsWay() bool {
+	if l.Verdict.State == health.Down {
+		return false
+	}
+	state := l.state()
+	return state == stateUnknown || state == statePending || state == stateUnready && !l.In && !l.Broken
 }
 
 // Since returns when the server got its state, zero if that is unknown.

@@ -63,3 +63,25 @@ func TestMemberCondition(t *testing.T) {
 		}
 	}
 }
+
+// TestNewcomer: a node that has just joined is no problem while it is on its way into a pool, but any failure is.
+func TestNewcomer(t *testing.T) {
+	up, down := health.Verdict{State: health.Up}, health.Verdict{State: health.Down}
+	tests := []struct {
+		member    lb.MemberReport
+		isProblem bool
+	}{
+		{lb.MemberReport{}, false},
+		{lb.MemberReport{Reason: "its profile is pending"}, false},
+		{lb.MemberReport{Pending: true, Verdict: up}, false},
+		{lb.MemberReport{Verdict: down}, true},
+		{lb.MemberReport{Reason: "its profile is pending", Verdict: down}, true},
+		{lb.MemberReport{Reason: "its self-test fails", Broken: true, Verdict: up}, true},
+	}
+	for _, test := range tests {
+		member := Member{MemberReport: test.member, Service: &lb.ServiceReport{}, hasJustJoined: true}
+		if c := member.Condition(); (c.Severity != condition.OK) != test.isProblem {
+			t.Errorf("%+v: %s is %s", test.member, c.State, c.Severity)
+		}
+	}
+}

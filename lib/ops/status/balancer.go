@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"iwx/lib/condition"
 	"iwx/lib/lb"
@@ -11,6 +12,7 @@ import (
 	"iwx/lib/ops/balancer"
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 // reportBalancer reports the pools and the self-tests of all servers, from one report of iwx-lb daemon.
@@ -32,12 +34,25 @@ func (r *inspection) reportBalancer() error {
 	if daemonOff { // That is a condition, but says nothing about the servers.
 		r.failedChecks = append(r.failedChecks, "balancer")
 	}
-	r.Pools = balancer.Conditions(b, &report, daemonOff)
+	r.Pools = balancer.Conditions(b, &report, daemonOff, r.newcomers())
 	r.Own = append(r.Own, client.Findings(report.Findings)...)
 	if !b.Setup.External {
 		r.reportClientAddresses(&b.Setup, &report)
 	}
 	return nil
+}
+
+// joinTime is how long a node that has joined may take to enter the pools.
+const joinTime = 15 * time.Second
+
+// newcomers returns the names of the nodes that have joined within joinTime.
+func (r *inspection) newcomers() (names []string) {
+	for i := range r.Nodes {
+		if wait.Since(r.Nodes[i].JoinedAt, r.Now()) < joinTime {
+			names = append(names, r.Nodes[i].Name)
+		}
+	}
+	return names
 }
 
 // reportClientAddresses reports the web servers that get connections from iwx's HAProxy, but not through their relays.

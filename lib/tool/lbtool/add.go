@@ -72,6 +72,7 @@ func (v *addVerb) Run(c *cli.Context, b *balancing) error {
 		balancer.WarnOfBlocks(c, b.Server)
 	}
 	b.warnIdle(c)
+	balancer.AwaitMembers(c, b.Balancing, added)
 	return nil
 }
 
