@@ -237,6 +237,9 @@ func Next(told map[string]Told, incidents []*Incident, rule Rule, now time.Time)
 		if p != nil {
 			item.Headline, item.Effect = p.Headline, incident.Effect
 		}
+		if say == "" && t.Said != "" && t.Said != flapping {
+			item.Verdict = t.Said // What is over is what was announced, not a verdict that it had briefly since.
+		}
 		switch {
 		case say == t.Said && hasNewItem && say != flapping:
 			item.Said = "" // It is more than a reminder.
