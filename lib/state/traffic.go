@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/site/weblog"
 )
@@ -40,6 +41,25 @@ func (s *Store) SaveTraffic(ctx context.Context, node string, at time.Time, req 
 // TrafficServers returns when the counts of each server were last complete, by node id; "" is the manager.
 func (s *Store) TrafficServers(ctx context.Context) (map[string]int64, error) {
 	return getPairs[string, int64](ctx, s, `SELECT node, at FROM traffic_server`)
+}
+
+// ReplacedAt returns when a manager took over from the backup that was made at a time, or zero if that is not known.
+func (s *Store) ReplacedAt(ctx context.Context, backup time.Time) (time.Time, error) {
+	bodies, err := getAll(ctx, s, column[[]byte], `SELECT body FROM epoch JOIN log ON seq = since
+		WHERE kind = ? AND body IS NOT NULL ORDER BY seq`, queue.KindEpoch)
+	if err != nil {
+		return time.Time{}, err
+	}
+	for _, body := range bodies {
+		epoch, err := queue.DecodeEpoch(body)
+		if err != nil {
+			return time.Time{}, err
+		}
+		if began := cluster.TimeFromMillis(epoch.At); began.After(backup) {
+			return began, nil
+		}
+	}
+	return time.Time{}, nil
 }
 
 // Traffic returns the requests of a site, or with "" of all, in a month such as "2026-12", or with "" in

@@ -94,7 +94,7 @@ func (v *trafficVerb) noteLostManager(c *cli.Context, server *local.Server) erro
 	if err != nil || takeover == nil || takeover.Backup.IsZero() {
 		return err
 	}
-	replaced, err := server.Store.EpochBegan(c)
+	replaced, err := server.Store.ReplacedAt(c, takeover.Backup)
 	if err != nil {
 		return err
 	}
