@@ -8,7 +8,6 @@ import (
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/desired"
 	"iwx/lib/dns/dnsitem"
-	"iwx/lib/lb/pulse"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailitem"
 	"iwx/lib/site/siteitem"
@@ -114,13 +113,9 @@ func nodeUsage(ctx context.Context, store *state.Store) (prereq.Usage, error) {
 			usage.Databases = true
 		case dnsitem.Kind:
 			usage.Zones = true
-		case desired.KindWatch:
-			var watch pulse.Watch
-			if err := item.Decode(&watch); err != nil {
-				return usage, err
-			}
-			usage.Ports = watch.Ports
 		}
 	}
-	return usage, nil
+	watch, err := desired.Watched(profile.Desired.Document)
+	usage.Ports = watch.Ports
+	return usage, err
 }
