@@ -112,6 +112,9 @@ type Manager struct {
 	// if no site has that one. nil: there are none.
 	SiteCertificate func(ctx context.Context, digest string) ([]byte, error)
 
+	// ReadSecrets returns the secrets of an entry for a node, from one of its items on. nil: there are none.
+	ReadSecrets func(ctx context.Context, node *Registration, seq uint64, from int) (*Secrets, error)
+
 	MailDirectory func(ctx context.Context) (*mail.Directory, error) // nil: there is no mail
 	Guard         *guard.Service                                     // answers the mail servers of the nodes; nil: there is none
 

@@ -26,6 +26,7 @@ import (
 //	Hello            shown to people; it can make promote fence the manager, but so can silence
 //	CAAnswer         the token has the pin of the CA
 //	SiteCertificate  the entry of the log has its digest
+//	Secrets          likewise
 //	a backup         the profile has its digest
 //	TailAnswer       says which records the node sends; the manager verifies them
 //	Refusal          the node asks again later, reloads its web server without a turn, or ends

@@ -23,7 +23,7 @@ const (
 	KindQueue       = "queue"       // the state of a node's queue, or that the node is unreachable
 	KindHeld        = "held"        // iwx-queue run was interrupted on the manager, so the nodes lack its command
 	KindBacklog     = "backlog"     // the manager has not run entries from before it took over
-	KindBaseline    = "baseline"    // a new node would get other files than the servers have
+	KindBaseline    = "baseline"    // tracked files differ between servers, or a new node would get others
 	KindJournal     = "journal"     // a node has lost its record of the entries that it has run
 	KindChanges     = "changes"     // the nodes store too much of the manager's state
 	KindProfile     = "profile"     // an item of the desired state

@@ -2,6 +2,7 @@ package queue
 
 import (
 	"bytes"
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"path"
@@ -27,9 +28,12 @@ type Push struct {
 	// Corrects has the numbers of the failed pushes that this one replaces, in order. An undo reverts those too.
 	Corrects []uint64
 
-	// Flags has the words of those flags of iwx-queue push that the fields above do not show, such as --baseline and
-	// --mode. They are only for display, and entries from earlier versions have none.
+	// Flags has the words of those flags of iwx-queue push that the fields above do not show, such as --mode. They are
+	// for display and for push --all, and entries from earlier versions have none.
 	Flags []string
+
+	// Unchanged is true if the nodes already have these files from earlier pushes, so a node that lacks it lacks nothing.
+	Unchanged bool
 }
 
 // ItemKind is the type of an Item.
@@ -62,6 +66,12 @@ const correctsPrefix = "iwx_corrects="
 // flagPrefix begins the environment variables that hold Push.Flags, one word each. Earlier versions ignore them too.
 const flagPrefix = "iwx_flag="
 
+// unchangedVariable is in the environment of a push that has Push.Unchanged set.
+const unchangedVariable = "iwx_unchanged=true"
+
+// secretKind stands in the arguments for ItemFile with Item.Secret. Versions that cannot fetch secrets reject it.
+const secretKind = "secret"
+
 // Item is a file, a directory or a symbolic link of a Push.
 type Item struct {
 	Kind         ItemKind
@@ -70,6 +80,9 @@ type Item struct {
 	Owner, Group string // names, or numbers if they have none
 	UID, GID     uint32 // for nodes that do not know the names
 	Content      []byte // of a file; the target of a link
+
+	// Secret marks a file that is never shown. In an entry, its Content is only a keyed digest; see DigestKey.
+	Secret bool
 }
 
 // pushMarker is $0 of the shell script that releases up to 0.2.3387 queued for a push. It passes its arguments to
@@ -86,11 +99,13 @@ const (
 func (p *Push) Args() (args []string, stdin []byte) {
 	args, stdin = []string{p.Check, p.Reload, strconv.FormatBool(p.IfChanged)}, []byte{}
 	for _, it := range p.Items {
-		last := string(it.Content)
-		if it.Kind == ItemFile {
+		kind, last := string(it.Kind), string(it.Content)
+		if it.Secret {
+			kind, last = secretKind, hex.EncodeToString(it.Content)
+		} else if it.Kind == ItemFile {
 			last, stdin = strconv.Itoa(len(it.Content)), append(stdin, it.Content...)
 		}
-		args = append(args, string(it.Kind), it.Path, fmt.Sprintf("%04o", it.Mode), it.Owner, fmt.Sprint(it.UID), it.Group, fmt.Sprint(it.GID), last)
+		args = append(args, kind, it.Path, fmt.Sprintf("%04o", it.Mode), it.Owner, fmt.Sprint(it.UID), it.Group, fmt.Sprint(it.GID), last)
 	}
 	return args, stdin
 }
@@ -108,6 +123,9 @@ func (p *Push) Command() (argv, env []string, stdin []byte) {
 	}
 	for _, word := range p.Flags {
 		env = append(env, flagPrefix+word)
+	}
+	if p.Unchanged {
+		env = append(env, unchangedVariable)
 	}
 	args, stdin := p.Args()
 	return append(argv, args...), env, stdin
@@ -133,6 +151,10 @@ func ParsePush(args []string, stdin []byte) (*Push, error) {
 			if valid = valid && size <= len(stdin); valid {
 				it.Content, stdin = stdin[:size], stdin[size:]
 			}
+		case secretKind:
+			digest, err := hex.DecodeString(a[7])
+			it.Kind, it.Secret, it.Content = ItemFile, true, digest
+			valid = valid && err == nil
 		case ItemLink:
 			it.Content = []byte(a[7])
 		case ItemParent, ItemDir, ItemTree, ItemGone:
@@ -174,15 +196,27 @@ func (c *Command) Push() *Push {
 	}
 	p.Exact, p.Corrects = c.Argv[2] == "--exact", Corrected(c.Env)
 	p.Flags = lists.CutPrefix(c.Env, flagPrefix)
+	p.Unchanged = slices.Contains(c.Env, unchangedVariable)
 	return p
 }
 
-// Environment returns the command's environment variables, without those that only hold Push.Flags.
+// Environment returns the command's environment variables, without those that only describe a push.
 func (c *Command) Environment() []string {
 	if c.Push() == nil {
 		return c.Env
 	}
-	return lists.Filter(c.Env, func(variable string) bool { return !strings.HasPrefix(variable, flagPrefix) })
+	return lists.Filter(c.Env, func(variable string) bool {
+		return !strings.HasPrefix(variable, flagPrefix) && variable != unchangedVariable
+	})
+}
+
+// Push returns the push or the undo in a record, or nil if it has another command or is erased.
+func (r *Record) Push() *Push {
+	command, err := DecodeCommand(r.Body)
+	if err != nil {
+		return nil
+	}
+	return command.Push()
 }
 
 // IsUndoable reports whether the record is a push that iwx-queue undo can revert.
@@ -192,7 +226,7 @@ func (r *Record) IsUndoable() bool {
 		return false
 	}
 	push := command.Push()
-	return push != nil && !push.IsUndo()
+	return push != nil && !push.IsUndo() && !push.HasSecrets()
 }
 
 // Corrected returns Push.Corrects from the environment of a push.
@@ -215,6 +249,33 @@ func (p *Push) Named() (named []Item) {
 		}
 	}
 	return named
+}
+
+// NamedPaths returns the paths that the operator has named.
+func (p *Push) NamedPaths() []string {
+	var paths []string
+	for _, item := range p.Named() {
+		paths = append(paths, item.Path)
+	}
+	return paths
+}
+
+// HasCommands reports whether the push has a check or a reload.
+func (p *Push) HasCommands() bool { return p.Check != "" || p.Reload != "" }
+
+// Flag returns the value of one of the Flags, such as --mode, or "" if it was not given.
+func (p *Push) Flag(name string) string {
+	at := slices.Index(p.Flags, name)
+	if at < 0 || at+1 == len(p.Flags) {
+		return ""
+	}
+	return p.Flags[at+1]
+}
+
+// CopiesLike reports whether both pushes treat modes, owners and symbolic links alike.
+func (p *Push) CopiesLike(other *Push) bool {
+	return p.Flag("--mode") == other.Flag("--mode") && p.Flag("--owner") == other.Flag("--owner") &&
+		p.FollowsLinks() == other.FollowsLinks()
 }
 
 // Covers returns a function that reports whether the push has a path, or a directory that contains it.
@@ -264,19 +325,14 @@ func (p *Push) String() string {
 	if p.IsUndo() {
 		return Join(slices.Concat([]string{"iwx-queue", "undo"}, p.commandFlags(), []string{fmt.Sprint(p.Undoes.Seq)}))
 	}
-	return p.CommandLine(lists.Map(p.Named(), func(it Item) string { return it.Path }), p.Deletes())
-}
-
-// CommandLine returns the command that pushes some paths with the flags of this push. deletes adds --delete.
-func (p *Push) CommandLine(paths []string, deletes bool) string {
 	argv := append([]string{"iwx-queue", "push"}, p.Flags...)
 	if p.FollowsLinks() && !slices.Contains(argv, "--follow-links") {
 		argv = append(argv, "--follow-links")
 	}
-	if deletes {
+	if p.Deletes() {
 		argv = append(argv, "--delete")
 	}
-	return Join(slices.Concat(argv, p.commandFlags(), paths))
+	return Join(slices.Concat(argv, p.commandFlags(), p.NamedPaths()))
 }
 
 // FollowsLinks reports whether the push had --follow-links. For an entry without Flags, that follows from Exact, unless

@@ -19,6 +19,7 @@ import (
 	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/mail/mailnode"
 	"iwx/lib/ops/node/maintenance"
+	"iwx/lib/ops/queue/receive"
 	"iwx/lib/ops/sites/disk"
 	"iwx/lib/ops/sites/sitehost"
 	"iwx/lib/ops/sites/upkeep"
@@ -146,10 +147,12 @@ const trafficEvery = 5 * time.Minute
 func (n *nodeDaemon) duties() []daemon.Member {
 	s, log := n.Server, n.log
 	readiness := &balancer.Readiness{Server: s, Log: log, Keeper: n.keeper, Mounts: n.mounts.Health, HasBaseline: n.hasBaseline}
+	secrets := &receive.SecretWatcher{Server: s, Log: log, Status: n.replayer.Status, Retry: n.replayer.Retry}
 	return append([]daemon.Member{
 		duty("replay", n.replayer.Run),
 		duty("fetch", n.fetcher.Run),
 		duty("report", n.reporter.Run),
+		n.periodic("secrets", always, daemon.Every(time.Second).OnError(time.Minute), secrets.Check, "cannot install secrets"),
 		duty("mounts", n.mounts.Run),
 		n.periodic("self-test", n.hasSelfTest, daemon.Every(selftest.Every), n.selfTest.Check, "cannot run the self-test"),
 		duty("pulse", n.pulse.Run),

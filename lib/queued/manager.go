@@ -22,6 +22,7 @@ import (
 	"iwx/lib/nodestatus/logs"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/ops/mail/maildns"
+	"iwx/lib/ops/queue/receive"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/ops/sites/upkeep"
@@ -100,6 +101,7 @@ func (d *daemonBase) newRules(c *cli.Context) (*cluster.Manager, error) {
 		Version: suite.Version, Now: c.Now, Log: d.log,
 		Pulse: balancer.ForwardPulse(d.Server, d.log), OpenBackup: d.Shelf().Open,
 		SiteCertificate: d.Store.SiteCertificate, MailDirectory: d.Store.Mail,
+		ReadSecrets: receive.SecretServer{Server: d.Server}.Secrets,
 	}
 	rules.Health.Store(&takeover.OpenMonitor(d.Server).Health)
 	rules.Guard = &guard.Service{Now: c.Now, Log: d.log, IsNode: rules.MemberAt, WebmailKey: func() string { return d.LatestConfig().Mail.WebmailKey }}

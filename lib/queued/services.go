@@ -14,7 +14,7 @@ import (
 	"iwx/lib/nodestatus/logs"
 	"iwx/lib/ops/balancer/pathtest"
 	"iwx/lib/ops/node/adhoc"
-	"iwx/lib/ops/queue/stale"
+	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/ops/sites/purge"
 	"iwx/lib/ops/sites/upkeep"
 	"iwx/lib/queue"
@@ -121,8 +121,6 @@ func (n *nodeDaemon) serveChannel(ctx context.Context) error {
 	defer end()
 	services[cluster.SiteCheckService] = channel.Answering(n.sites.Request)
 	services[pathtest.Service] = channel.Answering(pathtest.Participant{Sandboxed: n.Sandboxed(), Log: n.log}.Test)
-	services[stale.Service] = channel.Answering(func(ctx context.Context, question []byte) []byte {
-		return stale.Answer(ctx, n.Paths, question)
-	})
+	services[tracked.Service] = tracked.Serve(n.Paths)
 	return n.link.Run(ctx, services)
 }

@@ -325,8 +325,10 @@ func (t *tx) saveAttempt(node, boot string, a *cluster.Attempt) error {
 // eraseSettled erases the bodies of the sensitive entries that every member has settled, and returns how
 // many. A replaced manager counts as a member for as long as its token lets it rejoin.
 func (t *tx) eraseSettled() (int64, error) {
+	const oldestSecret = `SELECT min(seq) FROM (SELECT min(seq) AS seq FROM log WHERE sensitive = 1 AND erased = 0
+		UNION ALL SELECT min(seq) FROM pending_secret)`
 	var oldest sql.NullInt64
-	if err := t.row(`SELECT min(seq) FROM log WHERE sensitive = 1 AND erased = 0`, nil, []any{&oldest}); err != nil || !oldest.Valid {
+	if err := t.row(oldestSecret, nil, []any{&oldest}); err != nil || !oldest.Valid {
 		return 0, err
 	}
 	var settled sql.NullInt64
@@ -336,5 +338,13 @@ func (t *tx) eraseSettled() (int64, error) {
 	if err != nil || !settled.Valid || settled.Int64 < oldest.Int64 {
 		return 0, err
 	}
-	return t.eraseSensitive(uint64(settled.Int64))
+	hadSecrets, err := t.erasePendingSecrets(uint64(settled.Int64))
+	if err != nil {
+		return 0, err
+	}
+	erased, err := t.eraseSensitive(uint64(settled.Int64))
+	if hadSecrets {
+		erased++
+	}
+	return erased, err
 }

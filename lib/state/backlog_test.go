@@ -166,12 +166,15 @@ func (l *namedLog) expectStandings(path string, want ...string) {
 	l.t.Helper()
 	pushes, err := l.store.PushesOf(l.t.Context(), []string{path})
 	must(l.t, err)
-	words := map[state.Standing]string{state.Applied: "applied", state.Withdrawn: "withdrawn", state.Missed: "missed"}
+	missed, err := l.store.Missed(l.t.Context(), 0)
+	must(l.t, err)
 	var got []string
 	for _, push := range pushes {
-		standing, _, err := l.store.StandingOf(l.t.Context(), push)
-		must(l.t, err)
-		got = append(got, l.names[push.Seq]+" "+words[standing])
+		standing := "applied"
+		if missed[push.Seq] {
+			standing = "missed"
+		}
+		got = append(got, l.names[push.Seq]+" "+standing)
 	}
 	equal(l.t, "pushes of "+path, got, want)
 }

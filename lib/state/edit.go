@@ -11,11 +11,11 @@ type BaselineEdit struct {
 	Fingerprint string // of the file as the command has left it
 }
 
-// BaselineEdits returns the last edit of each file, by path.
+// BaselineEdits returns the last edit of each file, by path. It leaves out those of cancelled entries.
 func (s *Store) BaselineEdits(ctx context.Context) (map[string]BaselineEdit, error) {
 	edits := map[string]BaselineEdit{}
 	err := s.view(ctx, func(t *tx) error {
-		return t.each(`SELECT path, seq, fingerprint FROM baseline_edit`, nil, func(rows *sql.Rows) error {
+		return t.each(`SELECT path, seq, fingerprint FROM baseline_edit WHERE seq NOT IN (`+voidedEntries+`)`, nil, func(rows *sql.Rows) error {
 			var path []byte
 			var edit BaselineEdit
 			err := rows.Scan(&path, &edit.Seq, &edit.Fingerprint)

@@ -16,6 +16,7 @@ type EntryFilter struct {
 	Last     uint64     // not 0: only those up to this number
 	Newest   bool       // begin at the end of the log
 	Baseline bool       // only the commands that new nodes replay
+	NoPushes bool       // on the manager: leave out pushes and undos
 	Limit    int
 	Matches  func(*queue.Record) bool // decides before it counts towards Limit
 }
@@ -25,6 +26,9 @@ func (f *EntryFilter) where() (string, []any) {
 	where := ` FROM log WHERE seq > ? AND seq <= ? AND (? = 0 OR kind = ? AND NOT ` + isChange + `)`
 	if f.Baseline {
 		where += ` AND ` + isBaseline + ` AND seq NOT IN (SELECT seq FROM void WHERE node = '')`
+	}
+	if f.NoPushes {
+		where += ` AND seq NOT IN (SELECT seq FROM push)`
 	}
 	return where, []any{f.After, cmp.Or(f.Last, math.MaxInt64), f.Kind, f.Kind}
 }

@@ -51,7 +51,7 @@ func (t *tx) append(drafts []Draft) (first queue.OpID, err error) {
 			return first, err
 		}
 		if d.Kind == queue.KindCommand {
-			if err := t.indexPush(r.Seq, d.Body, false); err != nil {
+			if err := t.indexPush(r.Seq, d.Targets, d.Body, false); err != nil {
 				return first, err
 			}
 		}
@@ -312,6 +312,9 @@ func (t *tx) erase(seq uint64) error {
 		if stub, err = c.Stub(); err != nil {
 			return err
 		}
+	}
+	if err := t.exec(`DELETE FROM push WHERE seq = ?`, seq); err != nil {
+		return err
 	}
 	return t.exec(`UPDATE log SET body = ?, erased = 1 WHERE seq = ?`, stub, seq)
 }

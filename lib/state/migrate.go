@@ -19,7 +19,7 @@ import (
 var migrations embed.FS
 
 // Schema is the number of the last migration.
-const Schema = 46
+const Schema = 47
 
 // secondRelease is the schema of the second release. The first one has schema 1, and those between
 // them were not released.
@@ -68,7 +68,10 @@ func (s *Store) migrate(ctx context.Context) error {
 				err = t.identifyServers()
 			}
 			if err == nil && version == 44 {
-				err = t.indexAllPushes()
+				err = t.indexAllPaths()
+			}
+			if err == nil && version == 47 {
+				err = t.recordAllPushes()
 			}
 			t.conn.capture.begin()
 			if err == nil && version > secondRelease {

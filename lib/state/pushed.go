@@ -3,13 +3,12 @@ package state
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"path"
 	"slices"
 
-	"iwx/lib/cluster"
 	"iwx/lib/queue"
+	"iwx/lib/sys/lists"
 )
 
 // The table pushed is the manager's index of the pushes in its log, by the paths that they name. It answers whether this
@@ -23,26 +22,39 @@ const pushesPerPath = 16
 // push, which the nodes erase once they have run it.
 const unknownPath = ""
 
+// commandPath stands in the index for any other command that this server had queued, and has recovered from the nodes.
+const commandPath = "-"
+
 // PushedPath is one of the paths that a push names.
 type PushedPath struct {
 	Path     string
 	Seq      uint64
 	Targets  queue.Targets
-	UndoneBy uint64 // the undo of the push, or 0
-
-	recovered bool // the server that queued the push had lost it
+	IsVoided bool // it was cancelled, or skipped on all nodes
+	IsUndone bool
 }
 
-// indexPush adds a record to the index if it is a push or an undo.
-func (t *tx) indexPush(seq uint64, body []byte, recovered bool) error {
+// indexPush adds a record to the indexes if it is a push or an undo.
+func (t *tx) indexPush(seq uint64, targets queue.Targets, body []byte, recovered bool) error {
 	command, err := queue.DecodeCommand(body)
 	if err != nil {
 		return nil // It is erased, or a later version has written it.
 	}
 	push := command.Push()
+	if push == nil && recovered {
+		return t.exec(`REPLACE INTO pushed (path, seq, recovered) VALUES (?, ?, true)`, commandPath, seq)
+	}
 	if push == nil {
 		return nil
 	}
+	if err := t.recordPush(seq, targets, push, command.QueuedAt); err != nil {
+		return err
+	}
+	return t.indexPaths(seq, push, recovered)
+}
+
+// indexPaths adds a push or an undo to the table pushed.
+func (t *tx) indexPaths(seq uint64, push *queue.Push, recovered bool) error {
 	if push.IsUndo() {
 		undone := append(push.Corrects, push.Undoes.Seq)
 		return t.exec(`UPDATE pushed SET undone_by = ? WHERE seq IN (SELECT value FROM json_each(?))`, seq, jsonText{undone})
@@ -73,11 +85,26 @@ func (t *tx) indexRecovered(r *queue.Record) error {
 	if r.Body == nil {
 		return t.exec(`REPLACE INTO pushed (path, seq, recovered) VALUES (?, ?, ?)`, unknownPath, r.Seq, isOwn)
 	}
-	return t.indexPush(r.Seq, r.Body, isOwn)
+	targets, _ := queue.DecodeTargets(r.Targets) // Those of a later version include no node.
+	return t.indexPush(r.Seq, targets, r.Body, isOwn)
 }
 
-// indexAllPushes fills the index from a manager's log.
-func (t *tx) indexAllPushes() error {
+// indexAllPaths fills the table pushed from a manager's log.
+func (t *tx) indexAllPaths() error {
+	return t.eachStoredPush(func(seq uint64, _ queue.Targets, command *queue.Command) error {
+		return t.indexPaths(seq, command.Push(), false)
+	})
+}
+
+// recordAllPushes fills the table push from a manager's log.
+func (t *tx) recordAllPushes() error {
+	return t.eachStoredPush(func(seq uint64, targets queue.Targets, command *queue.Command) error {
+		return t.recordPush(seq, targets, command.Push(), command.QueuedAt)
+	})
+}
+
+// eachStoredPush calls each with the pushes and undos in a manager's log, in order.
+func (t *tx) eachStoredPush(each func(seq uint64, targets queue.Targets, command *queue.Command) error) error {
 	// Every form of a push has one of these words in its arguments.
 	numbers, err := all(t, column[uint64], `SELECT seq FROM log WHERE kind = ? AND erased = 0 AND EXISTS (SELECT 1 FROM term)
 		AND (instr(body, CAST('iwx-queue' AS BLOB)) OR instr(body, CAST('iwx-push' AS BLOB))) ORDER BY seq`, queue.KindCommand)
@@ -85,11 +112,16 @@ func (t *tx) indexAllPushes() error {
 		return err
 	}
 	for _, seq := range numbers {
-		var body []byte
-		if err := t.row(`SELECT body FROM log WHERE seq = ?`, []any{seq}, []any{&body}); err != nil {
+		var body, encoded []byte
+		if err := t.row(`SELECT body, targets FROM log WHERE seq = ?`, []any{seq}, []any{&body, &encoded}); err != nil {
 			return err
 		}
-		if err := t.indexPush(seq, body, false); err != nil {
+		command, err := queue.DecodeCommand(body)
+		if err != nil || command.Push() == nil {
+			continue
+		}
+		targets, _ := queue.DecodeTargets(encoded) // Those of a later version include no node.
+		if err := each(seq, targets, command); err != nil {
 			return err
 		}
 	}
@@ -131,27 +163,12 @@ func (t *tx) pushesOf(paths []string, after uint64) ([]PushedPath, error) {
 // pushesWhere returns the rows of the index that match an SQL condition.
 func (t *tx) pushesWhere(condition string, args ...any) ([]PushedPath, error) {
 	columns := func(p *PushedPath) []any {
-		return []any{&p.Path, &p.Seq, asTargets(&p.Targets), &p.UndoneBy, &p.recovered}
+		return []any{&p.Path, &p.Seq, asTargets(&p.Targets), &p.IsVoided, &p.IsUndone}
 	}
-	return all(t, columns, `SELECT path, seq, targets, undone_by, recovered FROM pushed JOIN log USING (seq) WHERE `+condition, args...)
-}
-
-// LastMissedUnknown returns the newest entry that other servers have run, but this one has not, and whose contents are
-// lost. It returns 0 if none follows the record after.
-func (s *Store) LastMissedUnknown(ctx context.Context, after uint64) (uint64, error) {
-	lost, err := get(ctx, s, func(t *tx) ([]PushedPath, error) {
-		return t.pushesWhere(`path = ? AND seq > ? ORDER BY seq DESC`, unknownPath, after)
-	})
-	if err != nil {
-		return 0, err
-	}
-	for _, entry := range lost {
-		standing, _, err := s.StandingOf(ctx, entry)
-		if err != nil || standing == Missed {
-			return entry.Seq, err
-		}
-	}
-	return 0, nil
+	return all(t, columns, `SELECT path, seq, targets,
+		EXISTS (SELECT 1 FROM void WHERE void.seq = pushed.seq AND (node = '' OR disposition = 'cancelled')),
+		undone_by <> 0 AND NOT EXISTS (SELECT 1 FROM void WHERE void.seq = undone_by AND (node = '' OR disposition = 'cancelled'))
+		FROM pushed JOIN log USING (seq) WHERE `+condition, args...)
 }
 
 // Overtaken is the error of AppendUnlessOvertaken.
@@ -168,8 +185,8 @@ func (e *Overtaken) Error() string {
 }
 
 // AppendUnlessOvertaken is like Append, but fails with an *Overtaken if an entry that follows the record after may have
-// changed one of the paths on all servers: a push of it, or any command of iwx-queue run.
-func (s *Store) AppendUnlessOvertaken(ctx context.Context, paths []string, after uint64, drafts ...Draft) (queue.OpID, error) {
+// changed one of the paths on all servers: a push of it, or any command of iwx-queue run. It stores the secrets too.
+func (s *Store) AppendUnlessOvertaken(ctx context.Context, paths []string, after uint64, secrets Secrets, drafts ...Draft) (queue.OpID, error) {
 	return put(ctx, s, func(t *tx) (queue.OpID, error) {
 		later, err := t.pushesOf(paths, after)
 		if err != nil {
@@ -185,108 +202,11 @@ func (s *Store) AppendUnlessOvertaken(ctx context.Context, paths []string, after
 		if lastRun > after {
 			return queue.OpID{}, &Overtaken{Seq: lastRun}
 		}
-		return t.appendNew(drafts)
+		first, err := t.appendNew(drafts)
+		if err != nil {
+			return first, err
+		}
+		commands := lists.Filter(drafts, func(d Draft) bool { return d.Kind == queue.KindCommand })
+		return first, t.saveSecrets(first.Seq+uint64(len(commands))-1, secrets)
 	})
-}
-
-// Standing is what a push means for the files of the manager.
-type Standing int
-
-// The standings.
-const (
-	Applied   Standing = iota // the manager has queued the push, or has run it as a node or in a catch-up
-	Withdrawn                 // it was cancelled, undone or skipped on all nodes, so the pushes before it count
-	Missed                    // the manager has never run it, or has never run its undo
-)
-
-// StandingOf returns the standing of a push, and the number of the entry that the manager has missed, if any.
-func (s *Store) StandingOf(ctx context.Context, push PushedPath) (Standing, uint64, error) {
-	standing, err := s.standingOfEntry(ctx, push.Seq, push.recovered)
-	if err != nil || push.UndoneBy == 0 || standing == Withdrawn {
-		return standing, push.Seq, err
-	}
-	undo, err := s.standingOfEntry(ctx, push.UndoneBy, false)
-	switch {
-	case err != nil, undo == Withdrawn:
-		return standing, push.Seq, err
-	case undo == Missed && standing == Applied:
-		return Missed, push.UndoneBy, nil
-	}
-	return Withdrawn, push.Seq, nil
-}
-
-// standingOfEntry is StandingOf without regard to undos. It does not read the entry's command.
-func (s *Store) standingOfEntry(ctx context.Context, seq uint64, recovered bool) (Standing, error) {
-	backlog, err := s.Backlog(ctx)
-	if err != nil {
-		return Missed, err
-	}
-	terms, err := s.Terms(ctx)
-	if err != nil {
-		return Missed, err
-	}
-	if len(terms) == 0 {
-		return Missed, errors.New("this server is not a manager")
-	}
-	term := terms[len(terms)-1]
-	var epoch uint64
-	var targets queue.Targets
-	err = s.view(ctx, func(t *tx) error {
-		return t.row(`SELECT epoch, targets FROM log WHERE seq = ?`, []any{seq}, []any{&epoch, asTargets(&targets)})
-	})
-	if err != nil {
-		return Missed, err
-	}
-	voids, err := s.Voids(ctx, seq, seq)
-	if err != nil {
-		return Missed, err
-	}
-	for _, void := range voids {
-		if void.Node != "" && void.Disposition != queue.Cancelled {
-			continue
-		}
-		hasQueuedIt := terms.ManagerIn(epoch) == term.Server && seq >= backlog.Start && !recovered
-		if hasQueuedIt {
-			return Withdrawn, nil
-		}
-		return s.standingOfCancelled(ctx, queue.OpID{Epoch: epoch, Seq: seq}, term.Server)
-	}
-	for _, void := range voids {
-		if void.Node != term.Server || void.Record < backlog.Start {
-			continue
-		}
-		if void.Disposition == queue.Completed {
-			return Applied, nil
-		}
-		return Missed, nil
-	}
-
-	_, isListed := slices.BinarySearch(backlog.Entries, seq)
-	switch {
-	case epoch >= term.Epoch && recovered: // Nothing replays the entries of the manager's own term.
-		return Missed, nil
-	case epoch >= term.Epoch:
-		return Applied, nil
-	case isListed, seq > backlog.Seen:
-		return Missed, nil
-	case terms.ManagerIn(epoch) == term.Server && seq >= backlog.Start && !recovered:
-		return Applied, nil
-	case targets.Include(term.Server, backlog.Start, seq) && !targets.Predate(backlog.Start, seq):
-		return Applied, nil
-	}
-	return Missed, nil
-}
-
-// standingOfCancelled returns the standing of a cancelled entry that the manager has not queued itself. The nodes that
-// had run it by then keep its files.
-func (s *Store) standingOfCancelled(ctx context.Context, op queue.OpID, manager string) (Standing, error) {
-	ranOn, err := getAll(ctx, s, column[string], `SELECT node FROM attempt WHERE epoch = ? AND seq = ? AND outcome = ?`,
-		op.Epoch, op.Seq, cluster.OutcomeDone)
-	if err != nil {
-		return Missed, err
-	}
-	if len(ranOn) > 0 && !slices.Contains(ranOn, manager) {
-		return Missed, nil
-	}
-	return Withdrawn, nil
 }

@@ -269,6 +269,9 @@ func (r *recovery) withdraw() error {
 		`DELETE FROM log WHERE seq >= ?1`,
 		`DELETE FROM void WHERE record >= ?1`,
 		`DELETE FROM pushed WHERE seq >= ?1`,
+		`DELETE FROM push WHERE seq >= ?1`,
+		`UPDATE push SET overwritten_by = 0 WHERE overwritten_by >= ?1`,
+		`UPDATE push SET undone_by = 0 WHERE undone_by >= ?1`,
 		// A node that has done a removed record has not done the record that gets
 		// its number.
 		`UPDATE node SET status = json_set(status, '$.done', min(coalesce(json_extract(status, '$.done'), 0), ?1 - 1)) WHERE ` + belongs,

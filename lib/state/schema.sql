@@ -1,4 +1,4 @@
--- Schema 46, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 47, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -388,6 +388,12 @@ CREATE TABLE op (
     PRIMARY KEY (op, digest)
 ) STRICT, WITHOUT ROWID;
 
+CREATE TABLE pending_secret (
+    digest BLOB PRIMARY KEY,
+    seq INTEGER NOT NULL,
+    content BLOB NOT NULL
+) STRICT;
+
 CREATE TABLE policy (
     vip TEXT NOT NULL REFERENCES vip,
     port INTEGER NOT NULL,
@@ -409,6 +415,19 @@ CREATE TABLE profile_item (
     spec TEXT NOT NULL,
     UNIQUE (kind, name)
 ) STRICT;
+
+CREATE TABLE push (
+    seq INTEGER PRIMARY KEY,
+    paths BLOB NOT NULL,
+    queued_at INTEGER NOT NULL,
+    changes INTEGER NOT NULL,
+    tracked INTEGER NOT NULL,
+    first INTEGER NOT NULL,
+    overwritten_by INTEGER NOT NULL DEFAULT 0,
+    undone_by INTEGER NOT NULL DEFAULT 0
+) STRICT;
+CREATE INDEX push_overwritten ON push (overwritten_by) WHERE tracked;
+CREATE INDEX push_undone ON push (undone_by) WHERE undone_by <> 0;
 
 CREATE TABLE pushed (
     path TEXT NOT NULL,
@@ -441,6 +460,10 @@ CREATE TABLE reused_user (
 
 CREATE TABLE roll (
     seq INTEGER PRIMARY KEY
+) STRICT;
+
+CREATE TABLE secret_path (
+    path BLOB PRIMARY KEY
 ) STRICT;
 
 CREATE TABLE settings (

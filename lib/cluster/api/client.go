@@ -186,6 +186,12 @@ func (c *Client) Certificate(ctx context.Context, digest string) ([]byte, error)
 	return answer.PEM, err
 }
 
+// Secrets returns the secrets of a push, from one of its items on.
+func (c *Client) Secrets(ctx context.Context, seq uint64, from int) (*cluster.Secrets, error) {
+	answer := &cluster.Secrets{}
+	return answer, c.brief(ctx, http.MethodGet, cluster.PathSecrets+cluster.SecretsName(seq, from), nil, answer)
+}
+
 // Mail returns the mail addresses of the cluster.
 func (c *Client) Mail(ctx context.Context) (*mail.Directory, error) {
 	answer := &mail.Directory{}

@@ -303,6 +303,8 @@ func (d direct) answer(ctx context.Context, q *question, body []byte) (any, erro
 		return with(body, func(r *cluster.LeaveRequest) (any, error) { return empty{}, d.Leave(ctx, id, shown, r) })
 	case cluster.PathSite:
 		return d.Certificate(ctx, id, q.Name)
+	case cluster.PathSecrets:
+		return d.Secrets(ctx, id, q.Name)
 	case cluster.PathMail:
 		return d.Mail(ctx, id)
 	case cluster.PathGuard:

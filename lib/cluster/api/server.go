@@ -69,6 +69,7 @@ type Rules interface {
 	Fence(ctx context.Context, id string, req *cluster.TailRequest) error
 	Backup(ctx context.Context, id, name string) (f *os.File, size int64, err error)
 	Certificate(ctx context.Context, node, digest string) (*cluster.SiteCertificate, error)
+	Secrets(ctx context.Context, id, name string) (*cluster.Secrets, error)
 	Mail(ctx context.Context, id string) (*mail.Directory, error)
 	MailGuard(ctx context.Context, id string, q *guard.Question) (*guard.Answer, error)
 	OpenMirror(ctx context.Context, id string, shown *x509.Certificate, req *cluster.MirrorRequest) (*os.File, error)
@@ -156,7 +157,7 @@ func (s *Server) handler() http.Handler {
 	for _, path := range []string{cluster.PathMirror, cluster.PathSwitch, cluster.PathFeed, cluster.PathChannel} {
 		members["POST "+path] = s.mirror
 	}
-	for _, path := range []string{cluster.PathHello, cluster.PathSite, cluster.PathMail} {
+	for _, path := range []string{cluster.PathHello, cluster.PathSite, cluster.PathSecrets, cluster.PathMail} {
 		members["GET "+path] = s.answers(s.relay)
 	}
 	for _, path := range []string{
@@ -167,7 +168,7 @@ func (s *Server) handler() http.Handler {
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		path := r.URL.Path
-		for _, prefix := range []string{cluster.PathBackup, cluster.PathSite} { // a name follows
+		for _, prefix := range []string{cluster.PathBackup, cluster.PathSite, cluster.PathSecrets} { // a name follows
 			if name, is := strings.CutPrefix(path, prefix); is {
 				path = prefix
 				r.SetPathValue("name", name)

@@ -68,6 +68,7 @@ type Replayer struct {
 	stuckAt     time.Time
 	results     chan attemptEnd
 	inbox       chan delivery
+	repaired    chan uint64
 	ready       chan struct{}
 	changed     wait.Signal
 	reportTimer *time.Timer // wakes the reporter
@@ -117,6 +118,7 @@ func (r *Replayer) Init() *Replayer {
 	r.tries = journalWaits()
 	r.results = make(chan attemptEnd, 1)
 	r.inbox = make(chan delivery)
+	r.repaired = make(chan uint64, 1)
 	r.ready = make(chan struct{})
 	r.changed, r.managerBack = wait.NewSignal(), wait.NewSignal()
 	r.reportTimer = time.AfterFunc(time.Hour, func() {
@@ -144,6 +146,14 @@ func (r *Replayer) Changed() <-chan struct{} { return r.changed }
 
 // WakeReporter wakes the reporter. Call it when the part of the status that Reporter.Extend adds has changed.
 func (r *Replayer) WakeReporter() { r.changed.Set() }
+
+// Retry makes the node try an entry again now if it is halted there. It does not block.
+func (r *Replayer) Retry(seq uint64) {
+	select {
+	case r.repaired <- seq:
+	default:
+	}
+}
 
 // Status returns the present status of the queue.
 func (r *Replayer) Status() cluster.Status { return *r.status.Load() }
@@ -221,6 +231,8 @@ func (r *Replayer) run(ctx context.Context, enough func() bool) error {
 		case d := <-r.inbox:
 			err := r.take(ctx, d)
 			d.taken <- taken{position: r.position, err: err}
+		case seq := <-r.repaired:
+			_ = r.apply(ctx, Repaired{Seq: seq}, Changes{}) // r.stuck has the error; the next tick tries again
 		case res := <-r.results:
 			unsettled = r.finish(ctx, &res)
 		case <-timer.C:

@@ -84,6 +84,8 @@ type (
 		Outcome    Outcome
 		RetryAfter time.Duration // the wait after a failure
 	}
+	// Repaired: this node has removed a likely cause of an entry's failure, so its retry need not wait.
+	Repaired struct{ Seq uint64 }
 	// Tick: time has passed, and a retry may be due.
 	Tick struct{}
 )
@@ -91,6 +93,7 @@ type (
 func (Answered) event() {}
 func (Refilled) event() {}
 func (Finished) event() {}
+func (Repaired) event() {}
 func (Tick) event()     {}
 
 // Outcome is the outcome of an attempt.
@@ -150,6 +153,10 @@ func (s State) Step(ev Event, now time.Time) (State, []Action) {
 				s.Phase = Idle
 			}
 			actions = append(actions, Retried{Retry: s.RetrySeen})
+		}
+	case Repaired:
+		if s.Phase == Halted && len(s.Ahead) > 0 && s.Ahead[0].Seq == ev.Seq {
+			s.RetryAt = now
 		}
 	case Refilled:
 		s.Head, s.Ahead = ev.Head, ev.Ahead

@@ -18,6 +18,7 @@ import (
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/site/siteitem"
+	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 )
@@ -45,6 +46,10 @@ func Servers(ctx context.Context, s *local.Server, mounts []converge.MountHealth
 	}
 
 	lastSite, err := s.Store.LastSiteEntry(ctx)
+	if err != nil {
+		return nil, err
+	}
+	lacked, err := s.Store.LackedPushes(ctx, nodes)
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +82,7 @@ func Servers(ctx context.Context, s *local.Server, mounts []converge.MountHealth
 	for i := range nodes {
 		// Until its promotion ends, the manager is also listed as a node, whose stale status must not decide its weight.
 		if n := &nodes[i]; n.Membership == cluster.Member && (n.Name != id.Name || n.Address != id.Address) {
-			add(lb.Server{ID: n.ID, Name: n.Name, Addrs: known.BalancedAt(n.Address), Outdated: outdated(n, lastSite)}, documents[n.ID], n.Status.Profile, n.Status.Mounts, n.Baseline)
+			add(lb.Server{ID: n.ID, Name: n.Name, Addrs: known.BalancedAt(n.Address), Outdated: outdated(n, lastSite, lacked[n.ID])}, documents[n.ID], n.Status.Profile, n.Status.Mounts, n.Baseline)
 			added := &list[len(list)-1]
 			added.Older = !known.HasRelay(n.ID)
 			if testsPaths(s, &known.Balancing) {
@@ -140,13 +145,22 @@ func trustsManager(item converge.Item, doc converge.Document) bool {
 	return item.Decode(&web) == nil && len(managers) > 0 && slices.Contains(web.Balancers, managers[0])
 }
 
-// outdated returns lb.Server.Outdated. A node that replays the queue has the sites soon, and goes on.
-func outdated(n *cluster.Node, lastSite uint64) string {
-	state := n.QueueState()
-	if n.Settled(lastSite) || slices.Contains([]string{cluster.StateCurrent, cluster.StateReplaying, cluster.StateFetching, cluster.StateWaiting}, state) {
+// outdated returns lb.Server.Outdated. A node that replays the queue has the sites and the files soon, and stays, unless it
+// has missed a push during an outage or is retrying a failed entry.
+func outdated(n *cluster.Node, lastSite uint64, lacked state.LackedPush) string {
+	queueState := n.QueueState()
+	isMoving := slices.Contains([]string{cluster.StateCurrent, cluster.StateReplaying, cluster.StateFetching, cluster.StateWaiting}, queueState)
+	switch {
+	case !isMoving && !n.Settled(lastSite):
+		return fmt.Sprintf("it is missing the latest site changes: its queue is %s", queueState)
+	case lacked.Seq == 0:
 		return ""
+	case !isMoving || n.Status.Blocked != nil:
+		return fmt.Sprintf("it is missing the files of entry %d: its queue is %s", lacked.Seq, queueState)
+	case lacked.DuringOutage && queueState != cluster.StateWaiting:
+		return fmt.Sprintf("it is missing the files of entry %d, and is catching up", lacked.Seq)
 	}
-	return fmt.Sprintf("it is missing the latest site changes: its queue is %s", state)
+	return ""
 }
 
 // profileFromStatus reconstructs a server's profile from its last status, for a restored manager that has

@@ -15,7 +15,7 @@ import (
 	mailops "iwx/lib/ops/mail"
 	"iwx/lib/ops/node/maintenance"
 	"iwx/lib/ops/queue/catchup"
-	"iwx/lib/ops/queue/stale"
+	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/ops/sites/certstatus"
 	"iwx/lib/ops/sites/sitehost"
@@ -183,9 +183,9 @@ func (r *inspection) reportShutdown() error {
 	return err
 }
 
-// reportBaseline reports the files of which a new node would get another version than the servers have.
+// reportBaseline reports the tracked files that differ between the servers, or that a new node would get in another version.
 func (r *inspection) reportBaseline() {
-	r.Own = append(r.Own, stale.Conditions(r.Ctx, r.Server, askLimit)...)
+	r.Own = append(r.Own, tracked.Conditions(r.Ctx, r.Server, askLimit)...)
 }
 
 // reportMemory gives advice if servers lack the memory to run all sites.

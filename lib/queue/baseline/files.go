@@ -63,3 +63,18 @@ func (f Files) Of(p *queue.Push) []queue.Item {
 	}
 	return part.Items()
 }
+
+// Overwrites reports whether a later push leaves nothing of an earlier one: neither a file, nor a check, a reload or a
+// way of copying that iwx-queue push --all would have to repeat.
+func Overwrites(later, earlier *queue.Push) bool {
+	files := Files{}
+	files.Prepend(later.Items)
+	if files.Prepend(earlier.Items) {
+		return false
+	}
+	if slices.Equal(later.NamedPaths(), earlier.NamedPaths()) {
+		return later.HasCommands() || !earlier.HasCommands()
+	}
+	repeatsCommands := later.Check == earlier.Check && later.Reload == earlier.Reload
+	return (repeatsCommands || !earlier.HasCommands()) && later.CopiesLike(earlier)
+}

@@ -21,6 +21,10 @@ func (n Node) Diff(ctx context.Context, p *queue.Push, secret bool) ([]byte, err
 	if err != nil {
 		return nil, err
 	}
+	isSecret := map[string]bool{}
+	for _, item := range p.Items {
+		isSecret[item.Path] = item.Secret
+	}
 	var b bytes.Buffer
 	for _, c := range changes {
 		path := queue.Quote(c.Path)
@@ -49,7 +53,7 @@ func (n Node) Diff(ctx context.Context, p *queue.Push, secret bool) ([]byte, err
 		default:
 			c.diffAttributes(&b)
 			if !c.isDir() && !bytes.Equal(old, c.content) {
-				c.diffContent(&b, old, secret)
+				c.diffContent(&b, old, secret || isSecret[c.Path])
 			}
 		}
 	}

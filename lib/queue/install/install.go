@@ -26,7 +26,7 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// Node is a server that receives pushed files. The queue runs one push at a time, so nothing is locked.
+// Node is a server that receives pushed files. The caller runs one push at a time.
 type Node struct {
 	host.Paths
 

@@ -93,10 +93,11 @@ func (r *Reader) Read(ctx context.Context, names []string) error {
 		} else if errors.Is(err, fs.ErrNotExist) {
 			return fault.Hint(fault.New(fault.Usage, "cannot push %s: no such file", path), "create it on this server first, or remove it from the nodes with --delete")
 		}
-		// Does the operator mean the link or its target? Either guess could harm the nodes.
-		if target, err := os.Readlink(path); err == nil && !r.Follow {
-			return fault.Hint(fault.New(fault.Usage, "%s is a symbolic link to %s", path, target),
-				"to push its content, add --follow-links; to create the link: iwx-queue add -- ln -sfn %s %s", queue.Quote(target), queue.Quote(path))
+		// Does the operator mean the link or the files behind it? Either guess could harm the nodes.
+		if target, err := os.Readlink(path); err == nil && !r.Follow && isDirectory(path) {
+			return fault.Hint(fault.New(fault.Usage, "%s is a symbolic link to the directory %s", path, target),
+				"to push its content, add --follow-links; to create the link: iwx-queue add --baseline -- ln -sfn %s %s",
+				queue.Quote(target), queue.Quote(path))
 		}
 		if err := errors.Join(r.addParent(ctx, filepath.Dir(inside)), r.add(ctx, inside)); err != nil {
 			return explainReading(err)
@@ -108,6 +109,35 @@ func (r *Reader) Read(ctx context.Context, names []string) error {
 			"repeat this push")
 	}
 	return nil
+}
+
+// isDirectory reports whether a path leads to a directory.
+func isDirectory(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
+}
+
+// Override replaces the items at and below the paths that another reader has read with those of that reader.
+func (r *Reader) Override(part *Reader) {
+	push := queue.Push{Items: part.Items}
+	covers := push.Covers()
+	r.Items = slices.DeleteFunc(r.Items, func(it queue.Item) bool { return covers(it.Path) })
+	for _, it := range part.Items {
+		if it.Kind != queue.ItemParent {
+			r.Items = append(r.Items, it)
+		}
+	}
+	r.followed = append(r.followed, part.followed...)
+}
+
+// Followed returns the paths that were read through symbolic links, with their targets.
+func (r *Reader) Followed() (links []Link) {
+	for _, link := range r.followed {
+		_, path := filelint.Within(r.Paths.Root, link.Path)
+		_, target := filelint.Within(r.Paths.Root, link.Target)
+		links = append(links, Link{path, target})
+	}
+	return links
 }
 
 // explainReading adds the next step to an error that may come from a change of the files while they are read.

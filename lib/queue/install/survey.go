@@ -1,7 +1,7 @@
 package install
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -14,71 +14,82 @@ import (
 
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
-	"iwx/lib/sys/lists"
 )
 
-// Difference is how a path on a server differs from a pushed item.
-type Difference int
-
-// The differences. The zero value means that there is none.
-const (
-	OtherAttributes Difference = iota + 1 // only the mode or the owner differs
-	OtherContent                          // the content, the target of the link, or the type
-	Missing
-)
-
-// Survey returns the items that this server does not have as they were pushed, by path. Each file has the SHA-256 of
-// its content in place of that. Parents and deleted paths are left out; see Additions. It changes nothing.
-func (n Node) Survey(ctx context.Context, items []queue.Item) (map[string]Difference, error) {
-	differences, owners := map[string]Difference{}, ownerCache{}
+// Versions returns what this server has at the paths of the items, and what else a push of them would delete. A file has
+// its SHA-256 as the content, and what is neither a file, a directory nor a link has no kind. It changes nothing.
+func (n Node) Versions(ctx context.Context, items []queue.Item) (baseline.Files, error) {
+	asked, found := baseline.Files{}, baseline.Files{}
+	names := &Reader{names: map[[2]uint32][2]string{}}
+	add := func(path string, asLink bool) error {
+		version, exists := n.versionAt(path, asLink)
+		if !exists {
+			return ctx.Err()
+		}
+		var err error
+		version.Owner, version.Group, err = names.namesOf(ctx, version.UID, version.GID)
+		found[path] = version
+		return cmp.Or(err, ctx.Err())
+	}
+	var trees []string
 	for _, it := range items {
-		if it.Kind == queue.ItemParent || it.Kind == queue.ItemGone {
+		asked[it.Path] = it
+		if it.Kind == queue.ItemParent {
 			continue
 		}
-		if err := ctx.Err(); err != nil {
+		if err := add(it.Path, it.Kind == queue.ItemLink || it.Kind == queue.ItemGone); err != nil {
 			return nil, err
 		}
-		attributes, err := owners.attributes(ctx, it)
-		if err != nil {
-			return nil, err
-		}
-		difference := differenceOf(filepath.Join(n.Root, it.Path), it, attributes)
-		if difference != 0 {
-			differences[it.Path] = difference
+		if it.Kind == queue.ItemTree && found[it.Path].Kind.IsDir() {
+			trees = append(trees, it.Path)
 		}
 	}
-	return differences, nil
+	extras, err := n.extras(trees, asked)
+	if err != nil {
+		return nil, err
+	}
+	for _, extra := range extras {
+		if err := add(extra.Path, true); err != nil {
+			return nil, err
+		}
+	}
+	return found, nil
 }
 
-// differenceOf compares one file with its item. Unless that is a link, it follows links, as a push does on a node and
-// with --follow-links on the manager. What cannot be read counts as different.
-func differenceOf(file string, it queue.Item, attributes Attributes) Difference {
-	if _, err := os.Lstat(file); errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
-		return Missing
+// versionAt describes one path, without the names of its owners. Unless asLink is set, it follows links, as a push does on
+// a node and with --follow-links on the manager.
+func (n Node) versionAt(path string, asLink bool) (version queue.Item, exists bool) {
+	file, stat := filepath.Join(n.Root, path), os.Stat
+	if asLink {
+		stat = os.Lstat
 	}
-	if it.Kind == queue.ItemLink {
-		target, err := os.Readlink(file)
-		if err != nil || target != string(it.Content) {
-			return OtherContent
-		}
-		return 0
+	version.Path = path
+	info, err := stat(file)
+	if err != nil {
+		return version, !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR)
 	}
-	info, err := os.Stat(file)
+	attributes := attributesOf(info)
+	version.Mode, version.UID, version.GID = attributes.Mode, attributes.UID, attributes.GID
 	switch {
-	case err != nil, info.IsDir() != it.Kind.IsDir():
-		return OtherContent
-	case !info.IsDir() && (!info.Mode().IsRegular() || !hasDigest(file, it.Content)):
-		return OtherContent
-	case attributesOf(info) != attributes:
-		return OtherAttributes
+	case info.IsDir():
+		version.Kind = queue.ItemDir
+	case info.Mode().IsRegular():
+		version.Kind, version.Content = queue.ItemFile, digestOf(file)
+	case info.Mode()&fs.ModeSymlink != 0:
+		target, _ := os.Readlink(file) // A link that has just gone differs from any other.
+		version.Kind, version.Content = queue.ItemLink, []byte(target)
 	}
-	return 0
+	return version, true
 }
 
-// hasDigest reports whether the content of a regular file has this SHA-256.
-func hasDigest(file string, digest []byte) bool {
-	own := digestOf(file)
-	return own != nil && bytes.Equal(own, digest)
+// ReadFile returns the content of a regular file that is small enough to be pushed. It follows links.
+func (n Node) ReadFile(path string) ([]byte, error) {
+	target, err := filepath.EvalSymlinks(filepath.Join(n.Root, path))
+	if err != nil {
+		return nil, err
+	}
+	content, _, err := new(Reader).readFile(target)
+	return content, err
 }
 
 // digestOf returns the SHA-256 of a regular file, or nil if it cannot be read or is larger than a push can be.
@@ -117,21 +128,4 @@ func (n Node) Fingerprint(path string) string {
 	}
 	attributes := attributesOf(info)
 	return fmt.Sprintf("%v %d:%d %x %q", info.Mode(), attributes.UID, attributes.GID, digest, link)
-}
-
-// Additions returns the paths on this server that pushing the files would delete.
-func (n Node) Additions(files baseline.Files) ([]string, error) {
-	var paths, trees []string
-	for _, it := range files.Items() {
-		info, err := os.Stat(filepath.Join(n.Root, it.Path))
-		switch {
-		case err != nil:
-		case it.Kind == queue.ItemGone:
-			paths = append(paths, it.Path)
-		case info.IsDir() && it.Kind.IsDir() && (it.Kind == queue.ItemTree || files.Closed(it.Path)):
-			trees = append(trees, it.Path)
-		}
-	}
-	extras, err := n.extras(trees, files)
-	return append(paths, lists.Map(extras, func(c Change) string { return c.Path })...), err
 }

@@ -12,7 +12,7 @@ import (
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/local"
-	"iwx/lib/ops/queue/stale"
+	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
@@ -123,11 +123,19 @@ func (v *addVerb) invitation(c *cli.Context, server *local.Server) (_ *cluster.T
 
 // warnOfStaleFiles names the files of which the new node would get another version than the servers have.
 func warnOfStaleFiles(c *cli.Context, server *local.Server) {
-	for _, found := range stale.Conditions(c, server, 10*time.Second) {
+	for _, found := range tracked.Conditions(c, server, 10*time.Second) {
 		c.Warnf("%s", found.Describe(c.Now()))
 		if found.Hint != "" {
 			c.Hint(found.Hint)
 		}
+	}
+	untracked, err := tracked.EarlierPaths(c, server)
+	if err != nil {
+		c.Warnf("cannot tell which pushed files the new node would lack: %s", fault.Message(err))
+	}
+	if len(untracked) > 0 {
+		c.Warnf("the new node will not get these files, which were pushed without being tracked: %s", queue.Join(untracked))
+		c.Hint("to track them, push them again with their --check and --reload; iwx-queue list --all shows the earlier pushes")
 	}
 }
 

@@ -10,6 +10,14 @@ import (
 
 // queueBatch queues the entries and prints their numbers. With --wait, it then waits until the nodes have done the last one.
 func queueBatch(c *cli.Context, b *entries.Batch, w waitFlags, asJSON bool) error {
+	if err := announceBatch(c, b, w, asJSON); err != nil {
+		return err
+	}
+	return w.waitRun(c, b.Server, b.First.Seq, b.Last(), b.Targets)
+}
+
+// announceBatch is queueBatch without the wait.
+func announceBatch(c *cli.Context, b *entries.Batch, w waitFlags, asJSON bool) error {
 	// This prints a note first, since the reader of standard output may be gone.
 	err := b.Queue(c)
 	if err != nil {
@@ -33,5 +41,5 @@ func queueBatch(c *cli.Context, b *entries.Batch, w waitFlags, asJSON bool) erro
 		return fault.Hint(fault.New(fault.Failed, "queued as %s, but cannot print the number: standard output: %v", b.Numbers(), withoutPath(err)),
 			"do not queue it again; iwx-queue show %d", b.First.Seq)
 	}
-	return w.waitRun(c, b.Server, b.First.Seq, b.Last(), b.Targets)
+	return nil
 }

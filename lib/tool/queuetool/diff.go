@@ -4,17 +4,34 @@ import (
 	"encoding/gob"
 	"errors"
 	"fmt"
+	"slices"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/ops/queue/pushes"
+	"iwx/lib/ops/queue/receive"
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
+
+// compare shows what some pushes would change on each node.
+func (v *pushVerb) compare(c *cli.Context, server *local.Server, list []pushes.Options) error {
+	answers, err := pushes.CompareAll(c, server, list)
+	if err != nil {
+		return err
+	}
+	if err := printComparison(c, answers, v.JSON); err != nil {
+		return err
+	}
+	if v.ExitCode && slices.ContainsFunc(answers, func(a adhoc.Answer) bool { return len(a.Stdout) > 0 }) {
+		return cli.Exit(fault.Failed)
+	}
+	return nil
+}
 
 // printComparison prints the answers of the nodes to a comparison. It fails unless all nodes were compared.
 func printComparison(c *cli.Context, answers []adhoc.Answer, asJSON bool) (err error) {
@@ -70,7 +87,7 @@ func printDiff(c *cli.Context, secret bool) error {
 	if err != nil {
 		return err
 	}
-	node := pushes.Receiver(c, server)
+	node := receive.Here(c, server)
 	text, err := node.Diff(c, &push, secret)
 	if err != nil {
 		return err

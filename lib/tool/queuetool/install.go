@@ -7,7 +7,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/local/held"
-	"iwx/lib/ops/queue/pushes"
+	"iwx/lib/ops/queue/receive"
 	"iwx/lib/queue"
 	"iwx/lib/queue/install"
 	"iwx/lib/sys/fault"
@@ -86,9 +86,14 @@ func replayPush(c *cli.Context, parse func(stdin []byte) (*queue.Push, error)) e
 		return err
 	}
 	_, stdout, stderr := c.Streams()
-	return pushes.Receive(c, server, pushes.Delivery{
+	return receive.Push(c, server, receive.Delivery{
 		Op: op, Push: push, Stdin: stdin, IsFirstAttempt: c.Getenv("IWX_ATTEMPT") == "1", Out: c.Stdout,
-		Shell: func(line string) error { return shell(c, line, nil, stdout, stderr) },
+		Shell: func(line string, isSilent bool) error {
+			if isSilent {
+				return shell(c, line, nil, nil, nil)
+			}
+			return shell(c, line, nil, stdout, stderr)
+		},
 	})
 }
 

@@ -31,7 +31,9 @@ func Tool() cli.Tool {
 				iwx-queue push --diff /etc/nginx
 				iwx-queue push --check "apachectl configtest" --reload "systemctl reload apache2" /etc/apache2/conf-enabled/tls.conf
 				iwx-queue push --if-changed --check "nginx -t" --reload "systemctl reload nginx" cert.pem key.pem
-				iwx-queue push --baseline --delete /etc/cron.d`,
+				iwx-queue push --delete /etc/cron.d
+				iwx-queue push --all`,
+			"untrack": `iwx-queue untrack /etc/motd`,
 			"undo": `iwx-queue undo --dry-run 42
 				iwx-queue undo --wait 42`,
 			"list": `iwx-queue list
@@ -70,6 +72,7 @@ type grammar struct {
 	Run     runVerb     `cmd:"" help:"Run a command here and, if it succeeds, queue it for the nodes."`
 	Add     addVerb     `cmd:"" help:"Queue a command for the nodes."`
 	Push    pushVerb    `cmd:"" help:"Copy files and directories to the nodes, as one change."`
+	Untrack untrackVerb `cmd:"" help:"Stop tracking pushed files, and leave them on the nodes."`
 	Undo    undoVerb    `cmd:"" group:"repair" help:"Revert a push on the nodes and in the baseline."`
 	List    listVerb    `cmd:"" journal:"no" help:"List the entries in the queue."`
 	Show    showVerb    `cmd:"" journal:"no" help:"Show an entry in detail."`

@@ -13,6 +13,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/pki"
 	"iwx/lib/state"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/host"
@@ -31,6 +32,8 @@ func newRig(t *testing.T, names ...string) *rig {
 	t.Helper()
 	r := newServer(t, &cluster.Identity{Role: cluster.RoleManager, ClusterID: "00c1", ClusterName: "alpha", Name: "mgr",
 		Manager: netip.MustParseAddrPort("192.0.2.1:2480"), SetupAt: time.Now()})
+	_, err := pki.Store{Dir: host.At(r.root).PKI}.EnsureLogKey()
+	r.ok(err)
 	for _, name := range names {
 		r.join(name)
 	}

@@ -9,7 +9,7 @@ import (
 	"iwx/lib/local/held"
 	"iwx/lib/ops/queue/catchup"
 	"iwx/lib/ops/queue/entries"
-	"iwx/lib/ops/queue/stale"
+	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/queue"
 	"iwx/lib/queue/lint"
 	"iwx/lib/sys/fault"
@@ -114,7 +114,7 @@ func (v *runVerb) watchBaseline(c *cli.Context, server *local.Server) (record fu
 	if !v.Baseline {
 		return func(uint64) {}
 	}
-	watch, err := stale.NewWatch(c, server)
+	watch, err := tracked.NewWatch(c, server)
 	return func(seq uint64) {
 		if err == nil {
 			err = watch.Record(c, seq)

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"iwx/lib/queue"
 )
 
 // This file has a history in which the manager is often not the best source: pushes overlap, the standby is halted or
@@ -27,6 +29,14 @@ var directories = []string{dir + "/base", dir + "/loose"}
 // noteVersions is the reload of each push. It appends the server's files to a log, and runs a script that the manager
 // may have for that moment.
 const noteVersions = `cd $IWX_ROOT && grep -r . ./etc/app >>had; test ! -e meanwhile || sh meanwhile`
+
+// pushOf returns the arguments that push a path. Only the first file and its directory are tracked.
+func pushOf(name string, flags ...string) []string {
+	if !strings.HasPrefix(name, directories[0]) {
+		flags = append(flags, "--no-baseline")
+	}
+	return slices.Concat([]string{"push", "--reload", noteVersions}, flags, []string{name})
+}
 
 // orderHistory is a history of versioned files.
 type orderHistory struct {
@@ -77,7 +87,7 @@ func (h *orderHistory) writeVersion(name string, version int) {
 
 // pushNewVersion edits and pushes a file, and waits for the oldest node. Other nodes may be halted or stopped.
 func (h *orderHistory) pushNewVersion(name string) {
-	h.must("push", "--reload", noteVersions, h.edit(name))
+	h.must(pushOf(h.edit(name))...)
 	entry := strings.TrimSpace(h.ReadFile("stdout"))
 	h.cluster.AwaitEntry(h.oldest(), entry)
 	h.acknowledged = append(h.acknowledged, entry)
@@ -95,9 +105,9 @@ func (h *orderHistory) pushSomething() {
 func (h *orderHistory) overlap() {
 	name := h.edit(h.anyFile())
 	h.version++
-	script := fmt.Sprintf("rm meanwhile; echo %d >.%s; iwx-queue push --wait --reload '%s' %s\n", h.version, name, noteVersions, name)
+	script := fmt.Sprintf("rm meanwhile; echo %d >.%s; iwx-queue %s\n", h.version, name, queue.Join(pushOf(name, "--wait")))
 	h.Check(os.WriteFile(h.here("/meanwhile"), []byte(script), 0o644))
-	h.mayRefuse("in the meantime", "push", "--reload", noteVersions, []string{name, path.Dir(name)}[h.IntN(2)])
+	h.mayRefuse("in the meantime", pushOf([]string{name, path.Dir(name)}[h.IntN(2)])...)
 	h.must("wait")
 }
 
@@ -141,7 +151,7 @@ func (h *orderHistory) restore() {
 // pushFromCron pushes each directory and each file, as they are.
 func (h *orderHistory) pushFromCron() {
 	for _, name := range slices.Concat(directories, versioned) {
-		h.mayRefuse("may be out of date", "push", "-q", "--if-changed", "--reload", noteVersions, name)
+		h.mayRefuse("may be out of date", pushOf(name, "-q", "--if-changed")...)
 	}
 	h.must("wait")
 }
@@ -172,7 +182,7 @@ func (h *orderHistory) catchUp() {
 func (h *orderHistory) repairManager() {
 	h.Check(h.Exec("cp", "-rT", h.oldest()+dir, h.here(dir)))
 	for _, name := range directories {
-		h.must("push", "--wait", "--reload", noteVersions, name)
+		h.must(pushOf(name, "--wait")...)
 	}
 	h.Check(os.Remove(h.here("/had"))) // Only the versions that a server gets as a node count.
 }

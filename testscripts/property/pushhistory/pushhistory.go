@@ -12,6 +12,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/rogpeppe/go-internal/testscript"
@@ -170,7 +171,13 @@ func (h *history) mirror() {
 
 func (h *history) push(args ...string) {
 	hooks := [][]string{nil, {"--check", check}, {"--reload", "true"}}[h.IntN(3)]
-	h.must(append(append([]string{"push", "-y", "--baseline", "--wait"}, hooks...), args...)...)
+	args = slices.Concat([]string{"push", "-y", "--wait"}, hooks, args)
+	if err := h.queue(args...); err != nil { // The manager keeps the versions that the history has undone.
+		if !strings.Contains(h.ReadFile("stderr"), "which was undone") {
+			h.Fatalf("seed %d: %v", h.seed, err)
+		}
+		h.must(append(args, "--force")...)
+	}
 	h.pushes = append(h.pushes, strings.TrimSpace(h.ReadFile("stdout")))
 }
 

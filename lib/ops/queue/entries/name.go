@@ -197,12 +197,3 @@ func CommandLineFor(body []byte, people bool) string {
 	}
 	return command.ScriptLine()
 }
-
-// PushOf returns the push in a record, or nil if the record is anything else.
-func PushOf(r *queue.Record) *queue.Push {
-	command, err := queue.DecodeCommand(r.Body)
-	if err != nil {
-		return nil
-	}
-	return command.Push()
-}

@@ -140,7 +140,7 @@ func (o PassOptions) plan(ctx context.Context, server *local.Server, name Name, 
 		}
 	}
 	one.Targets = queue.Nodes(lists.Map(one.Nodes, NodeID)...)
-	if o.As == queue.Skipped && targets.Scope == queue.ScopeBaseline && PushOf(r) != nil {
+	if o.As == queue.Skipped && targets.Scope == queue.ScopeBaseline && r.Push() != nil {
 		err = one.ExtendToBaseline(ctx, server)
 	}
 	return one, leftOut, err

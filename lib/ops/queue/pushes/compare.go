@@ -5,15 +5,52 @@ import (
 	"cmp"
 	"context"
 	"encoding/gob"
+	"slices"
 	"strings"
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/local"
 	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/ops/queue/entries"
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 )
+
+// CompareAll asks the nodes what some pushes for the same nodes would change there, and returns one answer for each node.
+func CompareAll(ctx context.Context, server *local.Server, list []Options) ([]adhoc.Answer, error) {
+	var merged []adhoc.Answer
+	for _, options := range list {
+		draft, err := Read(ctx, server, options)
+		if err != nil {
+			return nil, err
+		}
+		answers, err := draft.Compare(ctx)
+		if err != nil {
+			return nil, err
+		}
+		for _, answer := range answers {
+			merged = mergeAnswer(merged, answer)
+		}
+	}
+	return merged, nil
+}
+
+// mergeAnswer adds an answer to the earlier one of its node. The first failure stands for the node.
+func mergeAnswer(merged []adhoc.Answer, answer adhoc.Answer) []adhoc.Answer {
+	at := slices.IndexFunc(merged, func(a adhoc.Answer) bool { return a.Server == answer.Server })
+	switch {
+	case at < 0:
+		return append(merged, answer)
+	case merged[at].Failure() != "":
+	case answer.Failure() != "":
+		merged[at] = answer
+	default:
+		merged[at].Stdout = append(merged[at].Stdout, answer.Stdout...)
+		merged[at].Stderr = append(merged[at].Stderr, answer.Stderr...)
+	}
+	return merged
+}
 
 // compare asks the nodes what the push would change. Each answer has that as its standard output, and as its standard
 // error the files that only the node has.

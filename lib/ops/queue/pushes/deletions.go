@@ -26,11 +26,16 @@ func (d *Draft) ConfirmDeletions(ctx context.Context, isInteractive bool) error 
 	if isInteractive {
 		affected = d.listDeletions(ctx)
 	}
-	filled := lists.Set(lists.Map(d.Push.Items, func(it queue.Item) string { return filepath.Dir(it.Path) }))
-	doubtful := lists.Filter(d.Push.Named(), func(it queue.Item) bool {
+	doubtful := d.emptyTrees()
+	for _, it := range d.Push.Named() {
 		old, isKnown := d.known[it.Path]
-		return it.Kind == queue.ItemTree && !filled[it.Path] || it.Kind == queue.ItemGone && (!isKnown || old.Kind.IsDir())
-	})
+		if it.Kind == queue.ItemGone && (!isKnown || old.Kind.IsDir()) {
+			doubtful = append(doubtful, it)
+		}
+	}
+	if d.options.isRepeat {
+		doubtful = nil // See checkEmptied.
+	}
 	switch {
 	case doubtful != nil:
 		return d.Server.Ask("this server has nothing in %s: delete all that the nodes have there?", pathList(doubtful))
@@ -38,6 +43,12 @@ func (d *Draft) ConfirmDeletions(ctx context.Context, isInteractive bool) error 
 		return d.Server.Ask("delete files on %s?", entries.NameList(affected))
 	}
 	return nil
+}
+
+// emptyTrees returns the named directories in which the push deletes everything.
+func (d *Draft) emptyTrees() []queue.Item {
+	filled := lists.Set(lists.Map(d.Push.Items, func(it queue.Item) string { return filepath.Dir(it.Path) }))
+	return lists.Filter(d.Push.Named(), func(it queue.Item) bool { return it.Kind == queue.ItemTree && !filled[it.Path] })
 }
 
 // listDeletions prints what the push would delete on the nodes. It returns the nodes that would lose files, and those

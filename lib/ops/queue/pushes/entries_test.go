@@ -29,7 +29,7 @@ func TestEntriesShareMemoryWithFiles(t *testing.T) {
 		t.Errorf("files of %d bytes take %d", files*size, memory.HeapAlloc)
 	}
 	for i, item := range push.Items {
-		queued := entries.PushOf(&queue.Record{Body: batch.Drafts[i].Body}).Items[0]
+		queued := (&queue.Record{Body: batch.Drafts[i].Body}).Push().Items[0]
 		if bytes.Count(item.Content, []byte{byte(i)}) != size || !bytes.Equal(queued.Content, item.Content) {
 			t.Errorf("%s has changed", item.Path)
 		}

@@ -12,28 +12,6 @@ import (
 	"iwx/lib/sys/human"
 )
 
-// warnOfLinks warns if symbolic links lead to files that are not pushed with them.
-func (d *Draft) warnOfLinks() {
-	var outside []string
-	covers := d.Push.Covers()
-	for _, it := range d.Push.Items {
-		if it.Kind != queue.ItemLink {
-			continue
-		}
-		target := string(it.Content)
-		if !filepath.IsAbs(target) {
-			target = filepath.Join(filepath.Dir(it.Path), target)
-		}
-		if !covers(filepath.Clean(target)) {
-			outside = append(outside, queue.Quote(it.Path))
-		}
-	}
-	if outside != nil {
-		d.Server.Warnf("these symbolic links are copied without their targets: %s", human.JoinAtMost(outside, 3))
-		d.Server.Hint("to copy the targets instead, add --follow-links")
-	}
-}
-
 // checkLinkedParents looks at the directories above the pushed paths that are symbolic links on the manager. A node that
 // has no such link gets the files in another place than the manager has them, so the link is named. If a node has
 // nothing at that path, nothing there can be using it, and that is a likely mistake.
@@ -66,7 +44,7 @@ func (d *Draft) checkLinkedParents(ctx context.Context) error {
 // realPaths returns where the manager has the named paths that are below a link.
 func (d *Draft) realPaths(link install.Link) []string {
 	var paths []string
-	for _, name := range namedPaths(d.Push) {
+	for _, name := range d.Push.NamedPaths() {
 		if rest, isBelow := strings.CutPrefix(name, link.Path+"/"); isBelow {
 			paths = append(paths, filepath.Join(link.Target, rest))
 		}

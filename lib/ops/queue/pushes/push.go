@@ -2,17 +2,21 @@ package pushes
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
 	"iwx/lib/local"
 	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/ops/queue/entries"
+	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
 	"iwx/lib/queue/filelint"
 	"iwx/lib/queue/install"
 	"iwx/lib/queue/lint"
+	"iwx/lib/state"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
@@ -20,6 +24,7 @@ import (
 // Options say what to push, and how.
 type Options struct {
 	entries.Audience
+	NoBaseline  bool     // do not track the paths, although the push is for all nodes
 	Names       []string // files and directories on this server
 	Mode, Owner string   // see install.Reader
 	Delete      bool     // also delete what this server does not have
@@ -28,8 +33,20 @@ type Options struct {
 	Check, Reload string         // shell commands
 	IfChanged     bool           // reload only after a change
 	Timeout       *time.Duration // nil means queue.timeout
+	NodesOnly     bool           // the commands do not run on the manager first
 	Sensitive     bool
 	Quiet         bool // print only warnings
+
+	// These are for the pushes that FindRepeats returns.
+	isRepeat    bool
+	hasNewFiles bool         // it has files that are not tracked yet
+	overrides   []Options    // other ways to read some of its files
+	pushedNext  host.PathSet // the paths that the following pushes change
+}
+
+// IsZero reports whether the options neither name files nor say how to push them.
+func (o Options) IsZero() bool {
+	return len(o.Names) == 0 && o.flags() == nil && o.Check == "" && o.Reload == "" && !o.IfChanged && !o.Delete
 }
 
 // flags returns the words of the options that a queue.Push has no field for.
@@ -42,6 +59,9 @@ func (o Options) flags() (words []string) {
 	if o.Baseline {
 		words = append(words, "--baseline")
 	}
+	if o.NoBaseline {
+		words = append(words, "--no-baseline")
+	}
 	add("--node", strings.Join(o.Include, ","))
 	add("--exclude", strings.Join(o.Exclude, ","))
 	add("--rolling", o.Rolling)
@@ -49,6 +69,15 @@ func (o Options) flags() (words []string) {
 	add("--owner", o.Owner)
 	if o.Follow {
 		words = append(words, "--follow-links")
+	}
+	if o.Timeout != nil {
+		add("--timeout", o.Timeout.String())
+	}
+	if o.NodesOnly {
+		words = append(words, "--nodes-only")
+	}
+	if o.Sensitive {
+		words = append(words, "--sensitive")
 	}
 	return words
 }
@@ -58,18 +87,20 @@ type Draft struct {
 	*entries.Batch
 	Push *queue.Push
 
-	options  Options
-	files    *install.Reader
-	readAt   uint64         // the end of the log before the files were read
-	known    baseline.Files // what the baseline has at the pushed paths; set by Prepare
-	mistakes []lint.Finding // serious ones, beside those that the reader has found; set by Prepare
+	options   Options
+	files     *install.Reader
+	key       queue.DigestKey
+	versions  []queue.Item // of the items of Push, in the same order; see package tracked
+	history   *tracked.History
+	secrets   state.Secrets
+	readAt    uint64         // the end of the log before the files were read
+	known     baseline.Files // what the baseline has at the pushed paths; set by Prepare
+	isTracked bool           // set by Prepare
+	mistakes  []lint.Finding // serious ones, beside those that the reader has found; set by Prepare
 }
 
 // Read reads the files of a push on the manager. It changes nothing.
 func Read(ctx context.Context, server *local.Server, o Options) (*Draft, error) {
-	if err := o.CheckSensitive(o.Sensitive); err != nil {
-		return nil, err
-	}
 	batch, err := entries.NewBatch(ctx, server, o.Audience)
 	if err != nil {
 		return nil, err
@@ -89,7 +120,20 @@ func Read(ctx context.Context, server *local.Server, o Options) (*Draft, error) 
 	}
 	draft := &Draft{Batch: batch, Push: push, options: o, files: files, readAt: head.Seq}
 	batch.Append = draft.appendIfNewest
-	return draft, nil
+	if batch.Targets.Scope == queue.ScopeMembers && !o.NoBaseline && (o.isRepeat || !isTemporary(push)) {
+		batch.Targets.Scope = queue.ScopeBaseline
+	}
+	if draft.key, err = tracked.Key(server); err != nil {
+		return nil, err
+	}
+	draft.versions = tracked.VersionsOf(draft.key, push.Items)
+	return draft, draft.markSecrets(ctx)
+}
+
+// isTemporary reports whether all paths of a push are in directories that the system empties by itself.
+func isTemporary(push *queue.Push) bool {
+	temporary := host.NewPathSet([]string{"/tmp", "/var/tmp", "/run", "/dev/shm"})
+	return !slices.ContainsFunc(push.NamedPaths(), func(name string) bool { return !temporary.Covers(name) })
 }
 
 // readFiles reads the files that the options name.
@@ -98,30 +142,82 @@ func readFiles(ctx context.Context, server *local.Server, o Options) (*install.R
 		Paths: server.Paths, Shares: server.Config.Storage.Paths(),
 		Mode: o.Mode, Owner: o.Owner, Delete: o.Delete, Follow: o.Follow,
 	}
-	return files, files.Read(ctx, o.Names)
+	if err := files.Read(ctx, o.Names); err != nil {
+		return nil, err
+	}
+	for _, override := range o.overrides {
+		part, err := readFiles(ctx, server, override)
+		if err != nil {
+			return nil, err
+		}
+		files.Override(part)
+	}
+	return files, nil
 }
 
 // Compare asks the nodes what the push would change there.
 func (d *Draft) Compare(ctx context.Context) ([]adhoc.Answer, error) {
-	return compare(ctx, d.Batch, d.Nodes, d.Push, d.options.Timeout, d.options.Sensitive)
+	hasOldNode, err := d.hasOldNode(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return compare(ctx, d.Batch, d.Nodes, d.Push, d.options.Timeout, hasOldNode && d.Push.HasSecrets())
 }
 
-// Prepare fits the push in with the earlier ones, and fills the batch with its entries.
-func (d *Draft) Prepare(ctx context.Context) error {
-	known, err := relate(ctx, d.Batch, d.Push, d.options.Sensitive)
+// Prepare checks the push unless force is set, fits it in with the earlier ones, and fills the batch with its entries.
+func (d *Draft) Prepare(ctx context.Context, force bool) (err error) {
+	if d.history, err = tracked.ReadHistory(ctx, d.Server, d.key, d.Push.NamedPaths(), nil); err != nil {
+		return err
+	}
+	if !force {
+		if err := d.check(ctx); err != nil {
+			return err
+		}
+	}
+	set, err := tracked.Load(ctx, d.Server, d.Push.NamedPaths())
 	if err != nil {
 		return err
 	}
-	d.known = known
-	if err := addEntries(d.Batch, d.Push, d.options.Timeout, d.options.Sensitive); err != nil {
+	d.known = set.Files
+	if d.options.isRepeat {
+		if err := d.checkEmptied(); err != nil {
+			return err
+		}
+	}
+	if len(set.Pushes) > 0 && d.Targets.Scope == queue.ScopeMembers && !d.options.NoBaseline {
+		d.Targets.Scope = queue.ScopeBaseline
+	}
+	push, isSensitive, err := d.entryPush(ctx)
+	if err != nil {
 		return err
 	}
-	d.warnOfLinks()
+	push.Unchanged = d.isUnchanged()
+	d.isTracked = d.Targets.Scope == queue.ScopeBaseline
+	if err := d.relate(ctx, push, set); err != nil {
+		return err
+	}
+	if err := addEntries(d.Batch, push, d.options.Timeout, isSensitive); err != nil {
+		return err
+	}
 	return d.checkLinkedParents(ctx)
+}
+
+// RecordEdits notes the files that the check and the reload of a queued push have changed on this server. A new node
+// generates them too, so they are not out of date.
+func (d *Draft) RecordEdits(ctx context.Context) error {
+	if !d.isTracked || !d.Push.HasCommands() || d.options.NodesOnly {
+		return nil
+	}
+	versions := *d.Push
+	versions.Items = d.versions
+	return tracked.WatchPush(d.Server, d.key, &versions).Record(ctx, d.Last())
 }
 
 // Mistakes returns the likely mistakes in the push. If they are serious, a script must not continue without --yes.
 func (d *Draft) Mistakes() (found []lint.Finding, serious bool) {
+	if d.options.isRepeat && !d.options.hasNewFiles {
+		return nil, false // The operator has accepted them before.
+	}
 	found = lists.Map(d.files.Findings, func(f filelint.Finding) lint.Finding { return lint.Finding(f) })
 	found = append(found, d.mistakes...)
 	serious = len(found) > 0

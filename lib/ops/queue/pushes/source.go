@@ -1,133 +1,179 @@
 package pushes
 
 import (
-	"bytes"
 	"context"
-	"errors"
+	"maps"
 	"path"
 	"slices"
+	"time"
 
 	"iwx/lib/cluster"
 	"iwx/lib/ops/queue/catchup"
-	"iwx/lib/ops/queue/entries"
+	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
-	"iwx/lib/queue/install"
-	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
-// A push takes the manager's files for the newest. This file has the checks for the cases in which they are not: the
-// manager has missed entries, or another push has overtaken this one.
+// A push takes the manager's files for the newest. This file has the checks for the cases in which they may not be: the
+// manager has missed entries, or still has a version that was undone.
 
-// CheckSource fails if the manager's files may be older than those of the nodes.
-func (d *Draft) CheckSource(ctx context.Context) error {
+// askLimit is the time that the nodes have to say which files they have.
+const askLimit = 30 * time.Second
+
+// check fails if the push would bring back older files than the nodes have, or leave a link dangling there.
+func (d *Draft) check(ctx context.Context) error {
 	if err := catchup.Refuse(ctx, d.Server); err != nil {
 		return err
 	}
-	earlier, err := d.Server.Store.PushesOf(ctx, namedPaths(d.Push))
+	if err := d.checkBehind(ctx); err != nil {
+		return err
+	}
+	if err := d.checkUndone(ctx); err != nil {
+		return err
+	}
+	return d.checkLinks(ctx)
+}
+
+// checkBehind compares the nodes' files if this server has missed a push or a run since the last push of a path.
+func (d *Draft) checkBehind(ctx context.Context) error {
+	lastPushes, err := d.lastPushes(ctx)
+	if err != nil || len(d.Nodes) == 0 {
+		return err
+	}
+	numbers := slices.Collect(maps.Values(lastPushes))
+	missed, err := d.Server.Store.Missed(ctx, max(slices.Min(numbers), 1)-1)
+	if err != nil || len(missed) == 0 {
+		return err
+	}
+	lastMissed := slices.Max(slices.Collect(maps.Keys(missed)))
+	doubtful := lists.Filter(d.Push.NamedPaths(), func(name string) bool { return lastPushes[name] <= lastMissed })
+
+	if missed, err = d.Server.Store.Missed(ctx, 0); err != nil {
+		return err
+	}
+	known, err := tracked.ReadHistory(ctx, d.Server, d.key, doubtful, missed)
 	if err != nil {
 		return err
 	}
-	current := pathSet{} // what the manager is known to have in its last version
-	for _, pushed := range earlier {
-		if current.covers(pushed.Path) {
+	// A node that has not come this far cannot show what the missed entries have done.
+	nodes := lists.Filter(d.Nodes, func(n cluster.Node) bool { return n.Settled(max(lastMissed, slices.Max(numbers))) })
+	versions := d.versionsBelow(doubtful)
+	hasAnswer := false
+	for i, answer := range d.askNodes(ctx, nodes, tracked.Question{Items: versions.Items(), Packaged: true}) {
+		if answer.Error != "" {
 			continue
 		}
-		standing, missed, err := d.Server.Store.StandingOf(ctx, pushed)
-		if err != nil {
-			return err
-		}
-		switch standing {
-		case state.Applied:
-			if err := d.checkLostSecret(ctx, pushed, current); err != nil {
-				return err
-			}
-			// A push to some nodes says nothing about what the others have.
-			current[pushed.Path] = d.isWithin(pushed.Targets)
-		case state.Missed:
-			if err := d.checkMissed(ctx, pushed, missed, current); err != nil {
-				return err
-			}
+		hasAnswer = true
+		if unknown := unknownVersions(answer, versions, known); unknown != nil {
+			return d.refuseAsOlder("%s may be out of date here: this server has never run entry %d, and %s has a version "+
+				"that it does not know", tracked.QuoteAll(unknown), lastMissed, nodes[i].Name)
 		}
 	}
-	return nil
-}
-
-// isWithin reports whether the targets of an earlier push include all nodes of this one.
-func (d *Draft) isWithin(earlier queue.Targets) bool {
-	if earlier.Scope != queue.ScopeNodes {
-		return true
-	}
-	return !slices.ContainsFunc(d.Nodes, func(n cluster.Node) bool { return !slices.Contains(earlier.Nodes, n.ID) })
-}
-
-// checkLostSecret fails for a sensitive push if the nodes have run a lost entry since the last push of its path. That
-// may have been the secret's next version.
-func (d *Draft) checkLostSecret(ctx context.Context, last state.PushedPath, current pathSet) error {
-	name := d.firstShared(last.Path, current)
-	if !d.options.Sensitive || name == "" {
+	if hasAnswer {
 		return nil
 	}
-	lost, err := d.Server.Store.LastMissedUnknown(ctx, last.Seq)
-	if err != nil || lost == 0 {
-		return err
-	}
-	err = fault.New(fault.Failed, "nothing was pushed, since %s may be out of date here: the nodes have run the sensitive entry %d, "+
-		"which was lost with the former manager", queue.Quote(name), lost)
-	return d.hintAtComparison(err)
+	err = fault.New(fault.Busy, "nothing was pushed, since %s may be out of date here: this server has never run entry %d, "+
+		"and no node that has run it answers", tracked.QuoteAll(doubtful), lastMissed)
+	return fault.Hint(err, "repeat this push once a node is current: iwx-queue status\nif the files here are right, add --force")
 }
 
-// checkMissed fails if the push would go back on an entry that the manager has missed. It would not if the manager has
-// got the same files in another way, and those are then added to current.
-func (d *Draft) checkMissed(ctx context.Context, pushed state.PushedPath, missed uint64, current pathSet) error {
-	record, err := d.Server.Store.Record(ctx, missed)
+// lastPushes returns, for each named path, the last push that has given it to all nodes, or 0.
+func (d *Draft) lastPushes(ctx context.Context) (map[string]uint64, error) {
+	pushes, err := d.Server.Store.PushesOf(ctx, d.Push.NamedPaths())
+	if err != nil {
+		return nil, err
+	}
+	byPath := map[string]uint64{}
+	for _, pushed := range pushes {
+		if pushed.Targets.Scope != queue.ScopeNodes && !pushed.IsVoided && !pushed.IsUndone {
+			byPath[pushed.Path] = max(byPath[pushed.Path], pushed.Seq)
+		}
+	}
+	last := map[string]uint64{}
+	for _, name := range d.Push.NamedPaths() {
+		for above := name; len(above) > 1; above = path.Dir(above) {
+			last[name] = max(last[name], byPath[above])
+		}
+	}
+	return last, nil
+}
+
+// versionsBelow returns the versions that the push has at and below some of its paths.
+func (d *Draft) versionsBelow(paths []string) baseline.Files {
+	covered, versions := host.NewPathSet(paths), baseline.Files{}
+	for _, version := range d.versions {
+		if covered.Covers(version.Path) {
+			versions[version.Path] = version
+		}
+	}
+	return versions
+}
+
+// unknownVersions returns the paths at which a push would replace or delete something on a node that this server has never
+// had, or bring back something that the node has lost.
+func unknownVersions(node tracked.Answer, pushed baseline.Files, known *tracked.History) (paths []string) {
+	all := baseline.Files{}
+	maps.Copy(all, node.Files)
+	maps.Copy(all, pushed)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		matches := func(files baseline.Files) bool {
+			version, has := files[name]
+			return has && tracked.HasVersion(node.Files, version)
+		}
+		found, exists := node.Files[name]
+		switch {
+		case found.Kind.IsDir() && pushed[name].Kind.IsDir(), node.Packaged[name]:
+		case matches(pushed), matches(known.Last), slices.ContainsFunc(known.Partial, matches):
+		case !exists && known.Last[name].Kind == "":
+		default:
+			paths = append(paths, name)
+		}
+	}
+	return paths
+}
+
+// checkUndone fails if the push would give the nodes a version again that an undo has taken from them.
+func (d *Draft) checkUndone(ctx context.Context) error {
+	undone := lists.Filter(d.versions, func(version queue.Item) bool { return d.history.UndoneAs(version) != 0 })
+	if undone == nil {
+		return nil
+	}
+	// The undone push may have had other files too, which the nodes had before and have kept.
+	last, err := d.Server.Store.LastPush(ctx)
 	if err != nil {
 		return err
 	}
-	theirs := entries.PushOf(record)
-	if theirs == nil || theirs.IsUndo() { // Nothing tells what the nodes have now.
-		return d.refuseMissed(d.firstShared(pushed.Path, current), missed)
-	}
-	if name := firstDifference(theirs, d.Push, current); name != "" {
-		return d.refuseMissed(name, missed)
-	}
-	covers := d.Push.Covers()
-	for _, item := range theirs.Items {
-		if item.Kind != queue.ItemParent && covers(item.Path) {
-			current[item.Path] = true
+	nodes := lists.Filter(d.Nodes, func(n cluster.Node) bool { return n.Settled(last) })
+	answers := lists.Filter(d.askNodes(ctx, nodes, tracked.Question{Items: undone}), func(a tracked.Answer) bool { return a.Error == "" })
+	var paths []string
+	var seq uint64
+	for _, version := range undone {
+		lacks := func(answer tracked.Answer) bool { return !tracked.HasVersion(answer.Files, version) }
+		if answers == nil || slices.ContainsFunc(answers, lacks) {
+			paths, seq = append(paths, version.Path), max(seq, d.history.UndoneAs(version))
 		}
 	}
-	return nil
-}
-
-// firstShared returns a path that is in doubt because the push shares it with one of name, or "" if there is none.
-func (d *Draft) firstShared(name string, current pathSet) string {
-	if d.Push.Covers()(name) {
-		return name
-	}
-	below := pathSet{name: true}
-	for _, own := range namedPaths(d.Push) {
-		if below.covers(own) && !current.covers(own) {
-			return own
-		}
-	}
-	return ""
-}
-
-// refuseMissed returns the error for a path whose last push the manager has missed, or nil for "".
-func (d *Draft) refuseMissed(name string, missed uint64) error {
-	if name == "" {
+	if paths == nil {
 		return nil
 	}
-	err := fault.New(fault.Failed, "nothing was pushed, since %s may be out of date here: this server has never run entry %d, "+
-		"which has changed it on the nodes", queue.Quote(name), missed)
-	return d.hintAtComparison(err)
+	return d.refuseAsOlder("this server still has %s as in entry %d, which was undone", tracked.QuoteAll(paths), seq)
 }
 
-// hintAtComparison adds the way out to a refusal.
-func (d *Draft) hintAtComparison(err error) error {
-	return fault.Hint(err, "to see what the nodes have: %s\nonce the files here are right, repeat this push with --force", d.compareCommand())
+// askNodes asks some nodes which files they have.
+func (d *Draft) askNodes(ctx context.Context, nodes []cluster.Node, question tracked.Question) []tracked.Answer {
+	ctx, cancel := context.WithTimeout(ctx, askLimit)
+	defer cancel()
+	return tracked.AskNodes(ctx, d.Server, d.key, nodes, question)
+}
+
+// refuseAsOlder returns the error for files that may be older than the nodes', with the way out.
+func (d *Draft) refuseAsOlder(reason string, args ...any) error {
+	err := fault.New(fault.Failed, "nothing was pushed, since "+reason, args...)
+	return fault.Hint(err, "to see what the nodes have: %s\ncorrect the files here; if they are right, repeat this push with --force",
+		d.compareCommand())
 }
 
 // compareCommand returns the command that shows what this push would change on the nodes.
@@ -142,86 +188,28 @@ func (d *Draft) compareCommand() string {
 	if d.options.Delete {
 		argv = append(argv, "--delete")
 	}
-	return queue.Join(append(argv, namedPaths(d.Push)...))
+	return queue.Join(append(argv, d.Push.NamedPaths()...))
 }
 
-// firstDifference returns a path at which a push would replace or lacks what an earlier one has left, or "". It ignores
-// the paths in current.
-func firstDifference(earlier, push *queue.Push, current pathSet) string {
-	theirs, ours := baseline.Files{}, baseline.Files{}
-	theirs.Prepend(earlier.Items)
-	ours.Prepend(push.Items)
-	covers := push.Covers()
-	for _, item := range earlier.Items {
-		if item.Kind == queue.ItemParent || !covers(item.Path) || current.covers(item.Path) {
-			continue
-		}
-		own, has := ours[item.Path]
-		if !has && item.Kind != queue.ItemGone || has && !isSameVersion(item, own) {
-			return item.Path
+// isUnchanged reports whether the nodes have all files of the push from earlier pushes.
+func (d *Draft) isUnchanged() bool {
+	last := d.history.Last
+	if d.history.Partial != nil {
+		return false
+	}
+	for _, version := range d.versions {
+		old, has := last[version.Path]
+		isNewlyMirrored := version.Kind == queue.ItemTree && old.Kind != queue.ItemTree
+		if version.Kind != queue.ItemParent && (!has || isNewlyMirrored || !tracked.HasVersion(last, version)) {
+			return false
 		}
 	}
-	for _, item := range push.Items {
-		_, has := theirs[item.Path]
-		isDeleted := !has && theirs.Closed(item.Path)
-		if isDeleted && item.Kind != queue.ItemParent && item.Kind != queue.ItemGone && !current.covers(item.Path) {
-			return item.Path
+	versions := baseline.Files{}
+	versions.Prepend(d.versions)
+	for name, old := range last {
+		if _, has := versions[name]; !has && old.Kind != queue.ItemGone && versions.Closed(name) {
+			return false
 		}
 	}
-	return ""
-}
-
-// isSameVersion reports whether two items of one path have the same effect on it.
-func isSameVersion(a, b queue.Item) bool {
-	isSameKind := a.Kind == b.Kind || a.Kind.IsDir() && b.Kind.IsDir()
-	return isSameKind && a.Mode == b.Mode && a.Owner == b.Owner && a.Group == b.Group && bytes.Equal(a.Content, b.Content)
-}
-
-// appendIfNewest appends the records of the push, unless an entry has given the nodes newer files since it read its own.
-// That takes no lock, so that a slow or stuck reload holds up no other push.
-func (d *Draft) appendIfNewest(ctx context.Context, drafts ...state.Draft) (queue.OpID, error) {
-	readAt := d.readAt
-	for {
-		first, err := d.Server.Store.AppendUnlessOvertaken(ctx, namedPaths(d.Push), readAt, drafts...)
-		var other *state.Overtaken
-		if !errors.As(err, &other) {
-			return first, err
-		}
-		// The other entry was done with the files here before it was queued, so they are now at least as new.
-		readAt = other.Seq
-		now, err := readFiles(ctx, d.Server, d.options)
-		if err == nil && slices.EqualFunc(now.Items, d.Push.Items, isSameItem) {
-			continue
-		}
-		if err := install.ForgetRehearsal(d.Server.Paths, d.Push); err != nil {
-			d.Server.Warnf("the next push with --if-changed may not reload on this server: %v", err)
-		}
-		err = fault.New(fault.Failed, "nothing was queued: %v, and the files here have changed since this push read them", other)
-		return first, fault.Hint(err, "to see whether the nodes still lack anything: %s\nif they do, repeat this push", d.compareCommand())
-	}
-}
-
-// isSameItem reports whether two readings of an item agree. The attributes of a parent directory do not count.
-func isSameItem(a, b queue.Item) bool {
-	return a.Path == b.Path && a.Kind == b.Kind && (a.Kind == queue.ItemParent || isSameVersion(a, b))
-}
-
-// namedPaths returns the paths that the operator has named.
-func namedPaths(push *queue.Push) []string {
-	var paths []string
-	for _, item := range push.Named() {
-		paths = append(paths, item.Path)
-	}
-	return paths
-}
-
-// pathSet is a set of absolute paths.
-type pathSet map[string]bool
-
-// covers reports whether the set has a path, or a directory above it.
-func (s pathSet) covers(name string) bool {
-	for !s[name] && len(name) > 1 {
-		name = path.Dir(name)
-	}
-	return s[name]
+	return true
 }

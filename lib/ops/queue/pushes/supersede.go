@@ -3,87 +3,85 @@ package pushes
 import (
 	"context"
 	"fmt"
-	"math"
 	"slices"
 
 	"iwx/lib/cluster"
 	"iwx/lib/ops/queue/entries"
+	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
 	"iwx/lib/state"
 	"iwx/lib/sys/lists"
 )
 
-// relate fits a push in with the earlier ones: it follows them into the baseline, and replaces those that have failed.
-// It returns the files that the baseline has at the pushed paths.
-func relate(ctx context.Context, b *entries.Batch, push *queue.Push, sensitive bool) (baseline.Files, error) {
-	past, err := readBaseline(ctx, b, push)
+// relate fits the entry of a push in with the earlier ones: it keeps a mere repetition out of the baseline, and replaces
+// the pushes that have failed. set has the tracked pushes of its paths.
+func (d *Draft) relate(ctx context.Context, push *queue.Push, set *tracked.Set) error {
+	if len(set.Pushes) > 0 {
+		last := set.Pushes[0]
+		isRepetition, err := d.isRepetition(ctx, last)
+		if err != nil {
+			return err
+		}
+		if !d.isTracked {
+			d.Warnings = append(d.Warnings,
+				"the baseline is unchanged: nodes that join later will not get this version of "+queue.Quote(last.Push.Overlap(push)))
+		} else if isRepetition {
+			d.Targets.Scope = queue.ScopeMembers // The entry only repairs the nodes' own changes, and need not be kept.
+			d.Remarks = append(d.Remarks, fmt.Sprintf("the baseline already has these files, from entry %d", last.Seq))
+		}
+	}
+	replaced, err := replaceFailed(ctx, d.Batch, push)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	// Unless the push joins the baseline, nodes that join later would get an older version than the others.
-	switch shared := queue.Quote(past.shared); {
-	case past.shared == "":
-	case b.Targets.Scope == queue.ScopeNodes || sensitive:
-		b.Warnings = append(b.Warnings, "the baseline is unchanged: nodes that join later will not get this version of "+shared)
-	case past.isSame && push.IfChanged && slices.ContainsFunc(b.Nodes, func(n cluster.Node) bool { return n.Settled(past.newest) }):
-		b.Targets.Scope = queue.ScopeMembers // The entry only repairs the nodes' own changes, and need not be kept.
-		b.Remarks = append(b.Remarks, fmt.Sprintf("the baseline already has these files, from entry %d", past.newest))
-	case b.Targets.Scope == queue.ScopeMembers:
-		b.Targets.Scope = queue.ScopeBaseline
-		b.Remarks = append(b.Remarks, shared+" is in the baseline, so this push updates the baseline")
-	}
-	replaced, err := replaceFailed(ctx, b, push)
 	now, what := baseline.Files{}, "the baseline has files that this server no longer has, and new nodes will get them"
 	now.Prepend(push.Items)
-	if past.files.Prepend(replaced.Items()); len(replaced) > 0 {
+	d.known.Prepend(replaced.Items())
+	if len(replaced) > 0 {
 		what = "nodes may still have files from earlier pushes that this server no longer has"
 	}
-	if stale := lists.Filter(past.files.Of(push), func(it queue.Item) bool {
+	stale := lists.Filter(d.known.Of(push), func(it queue.Item) bool {
 		_, has := now[it.Path]
 		return !has && !now.Closed(it.Path) && it.Kind != queue.ItemGone && it.Kind != queue.ItemParent
-	}); stale != nil {
-		b.Server.Warnf("%s: %s", what, pathList(stale))
-		b.Server.Hint("to remove them from the nodes and the baseline, push again with --delete")
-	}
-	return past.files, err
-}
-
-// pushHistory is what the baseline has to do with a push.
-type pushHistory struct {
-	files  baseline.Files
-	shared string // a path that both have; "": none
-	newest uint64 // the last entry with such a path
-	isSame bool   // that entry equals the push, and no command can have changed its files since
-}
-
-// readBaseline reads the baseline backwards until it knows all paths of the push.
-func readBaseline(ctx context.Context, b *entries.Batch, push *queue.Push) (h pushHistory, err error) {
-	plan, open, untouched := baseline.NewPlan(math.MaxUint64), push.Named(), true
-	h.files = plan.Files()
-	err = b.Server.Store.Commands(ctx, state.EntryFilter{Baseline: true, Newest: true}, func(e *baseline.Entry, _ []state.Void) bool {
-		switch {
-		case e.Push == nil || e.Push.IsUndo():
-			untouched = untouched && e.IsSite
-		case e.Push.Overlap(push) == "":
-			return true
-		case h.shared == "":
-			h.shared, h.newest, h.isSame = e.Push.Overlap(push), e.Seq, untouched && !e.Skipped && push.Repeats(e.Push)
-		}
-		plan.Prepend(e)
-		for len(open) > 0 && h.files[open[0].Path].Kind == queue.ItemFile {
-			open = open[1:]
-		}
-		return len(open) > 0
 	})
-	return h, err
+	if stale != nil {
+		d.Server.Warnf("%s: %s", what, pathList(stale))
+		d.Server.Hint("to remove them from the nodes and the baseline, push again with --delete")
+	}
+	return nil
+}
+
+// isRepetition reports whether a push with --if-changed equals the last tracked one, which has worked, and whose files no
+// command of the baseline can have changed since.
+func (d *Draft) isRepetition(ctx context.Context, last state.TrackedPush) (bool, error) {
+	versions := *d.Push
+	versions.Items = d.versions
+	hasRun := func(n cluster.Node) bool { return n.Settled(last.Seq) }
+	if !d.Push.IfChanged || !versions.Repeats(last.Push) || !slices.ContainsFunc(d.Nodes, hasRun) {
+		return false, nil
+	}
+	if d.Push.HasSecrets() && !last.Push.HasSecrets() {
+		return false, nil // The earlier entry has them in the clear, and should be superseded.
+	}
+	voids, err := d.Server.Store.Voids(ctx, last.Seq, last.Seq)
+	if err != nil || len(voids) > 0 {
+		return false, err
+	}
+	isUntouched := true
+	filter := state.EntryFilter{Baseline: true, After: last.Seq, NoPushes: true}
+	err = d.Server.Store.Commands(ctx, filter, func(e *baseline.Entry, _ []state.Void) bool {
+		isUntouched = e.IsSite
+		return isUntouched
+	})
+	return isUntouched, err
 }
 
 // replaceFailed has the push replace those at which nodes have halted, and their repetitions, if it covers their paths
 // and nodes. It returns their files.
 //
 // They are cancelled, unless other entries wait behind them. Those expect the files to be there, so the nodes then
-// install this push in the failed one's place; see installOrFallBack.
+// install this push in the failed one's place; see package receive.
 func replaceFailed(ctx context.Context, b *entries.Batch, push *queue.Push) (baseline.Files, error) {
 	nodes, err := b.Server.Store.Statuses(ctx)
 	halting := entries.HaltingEntries(nodes)

@@ -37,8 +37,8 @@ func RehearseUndo(ctx context.Context, server *local.Server, name entries.Name, 
 	if err != nil {
 		return nil, err
 	}
-	push := entries.PushOf(r)
-	if r.Erased {
+	push := r.Push()
+	if r.Erased || push != nil && push.HasSecrets() {
 		return nil, fault.Hint(fault.New(fault.Failed, "entry %d cannot be undone: it was sensitive, or is too old", r.Seq), pushInstead)
 	}
 	if push == nil || push.IsUndo() {
@@ -76,7 +76,7 @@ func RehearseUndo(ctx context.Context, server *local.Server, name entries.Name, 
 // IsInEffect reports whether a record is a push that is neither undone nor followed by another push of its files, which
 // RehearseUndo requires. It asks no node.
 func IsInEffect(ctx context.Context, server *local.Server, r *queue.Record, members []cluster.Node) bool {
-	push := entries.PushOf(r)
+	push := r.Push()
 	targets, err := queue.DecodeTargets(r.Targets)
 	if push == nil || err != nil {
 		return false
@@ -161,7 +161,7 @@ func earlierVersions(ctx context.Context, b *entries.Batch, seq uint64, push *qu
 		}
 		return e.Push != nil
 	})
-	return plan.Files().Of(push), err
+	return slices.DeleteFunc(plan.Files().Of(push), func(it queue.Item) bool { return it.Secret }), err
 }
 
 // laterPushes fails if the push is already undone, or if a later one of its paths is still in effect. It returns the
