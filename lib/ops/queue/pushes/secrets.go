@@ -48,10 +48,10 @@ func (d *Draft) markSecrets(ctx context.Context) error {
 // are not tracked, or if a node is too old to fetch them.
 func (d *Draft) entryPush(ctx context.Context) (push *queue.Push, isSensitive bool, err error) {
 	push = new(*d.Push)
-	push.Items = slices.Clone(push.Items)
 	if !push.HasSecrets() {
-		return push, false, nil
+		return push, false, nil // It shares the items, so that addEntries can free their contents.
 	}
+	push.Items = slices.Clone(push.Items)
 	hasOldNode, err := d.hasOldNode(ctx)
 	if err != nil {
 		return nil, false, err
