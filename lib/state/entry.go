@@ -44,7 +44,7 @@ func (s *Store) Entries(ctx context.Context, f EntryFilter, each func(*queue.Rec
 	where, args := f.where()
 	return s.view(ctx, func(t *tx) error {
 		return t.each(`SELECT `+recordColumns+where+` ORDER BY seq `+order, args, func(r *sql.Rows) error {
-			rec, err := scanRecord(r)
+			rec, err := t.scanRecord(r)
 			if err != nil || f.Matches != nil && !f.Matches(&rec) {
 				return err
 			}

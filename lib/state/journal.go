@@ -116,7 +116,7 @@ func (j *Journal) eachAhead(ctx context.Context, where string, seq uint64, limit
 			FROM log LEFT JOIN void ON void.seq = log.seq AND void.node IN ('', ?)
 			WHERE log.seq > max(?, (SELECT done FROM journal)) AND `+where+` GROUP BY log.seq ORDER BY log.seq LIMIT ?`, []any{j.node, seq, limit}, func(r *sql.Rows) error {
 			var void queue.Disposition
-			rec, err := scanRecord(r, &void)
+			rec, err := t.scanRecord(r, &void)
 			if err != nil {
 				return err
 			}

@@ -74,6 +74,12 @@ func (t *tx) insertRecord(r *queue.Record, sensitive bool, sig []byte) error {
 	if r.Erased {
 		body = r.Stub
 	}
+	if pieces, stub := divide(r); pieces != nil && !sensitive {
+		if err := t.insertPieces(r.Seq, pieces); err != nil {
+			return err
+		}
+		body = stub
+	}
 	err := t.exec(`INSERT INTO log (seq, epoch, kind, targets, digest, hash, body, erased, sensitive, sig) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`,
 		r.Seq, r.Epoch, r.Kind, r.Targets, r.Digest[:], r.Hash[:], body, r.Erased, sensitive, sig)
 	if err != nil || r.Body == nil {
@@ -213,11 +219,14 @@ func (t *tx) raiseEpoch(floor uint64, reason string, at int64) (epoch uint64, er
 const recordColumns = `seq, epoch, kind, targets, digest, hash, body, erased`
 
 // scanRecord reads recordColumns, and whatever columns come after them.
-func scanRecord(r *sql.Rows, more ...any) (queue.Record, error) {
+func (t *tx) scanRecord(r *sql.Rows, more ...any) (queue.Record, error) {
 	var rec queue.Record
 	err := r.Scan(append([]any{&rec.Seq, &rec.Epoch, &rec.Kind, &rec.Targets, asHash(&rec.Digest), asHash(&rec.Hash), &rec.Body, &rec.Erased}, more...)...)
 	if rec.Erased {
 		rec.Stub, rec.Body = rec.Body, nil
+	}
+	if err == nil {
+		err = t.assemble(&rec)
 	}
 	return rec, err
 }
@@ -225,7 +234,7 @@ func scanRecord(r *sql.Rows, more ...any) (queue.Record, error) {
 // records returns the records of a query for recordColumns, and whatever columns come after them.
 func (t *tx) records(query string, args []any, more ...any) (list []queue.Record, err error) {
 	err = t.each(query, args, func(r *sql.Rows) error {
-		rec, err := scanRecord(r, more...)
+		rec, err := t.scanRecord(r, more...)
 		list = append(list, rec)
 		return err
 	})
@@ -240,7 +249,7 @@ func (s *Store) Records(ctx context.Context, after uint64, limit, sizeBytes int)
 	size := 0
 	err := s.view(ctx, func(t *tx) error {
 		err := t.each(`SELECT `+recordColumns+` FROM log WHERE seq > ? ORDER BY seq LIMIT ?`, []any{after, limit}, func(r *sql.Rows) error {
-			rec, err := scanRecord(r)
+			rec, err := t.scanRecord(r)
 			if err != nil {
 				return err
 			}
@@ -313,7 +322,14 @@ func (t *tx) erase(seq uint64) error {
 			return err
 		}
 	}
-	if err := t.exec(`DELETE FROM push WHERE seq = ?`, seq); err != nil {
+	err := t.execAll([]string{
+		// The pushes that a withdrawn one had overwritten are in effect again, and stay so without its row.
+		`UPDATE push SET overwritten_by = 0 WHERE tracked AND overwritten_by = ?1 AND ?1 IN (` + withdrawnPushes + `)`,
+		`DELETE FROM push WHERE seq = ?`,
+		`DELETE FROM final_push WHERE seq = ?`,
+		`DELETE FROM log_piece WHERE seq = ?`,
+	}, seq)
+	if err != nil {
 		return err
 	}
 	return t.exec(`UPDATE log SET body = ?, erased = 1 WHERE seq = ?`, stub, seq)

@@ -17,11 +17,20 @@ const forgetAtOnce = 10000
 // that everyone is done with: every member on the manager, this server on a
 // node. It returns how many.
 //
-// The records themselves stay, some 200 bytes each, so that new nodes, and those that
-// were away for long, can verify the chain of hashes from the first one on. The baseline is
-// kept whole: nodes that join later replay it. Changes of the state are erased once a whole state
-// is recorded after them.
-func (s *Store) Forget(ctx context.Context, keep time.Duration, now time.Time) (n int64, err error) {
+// The records themselves stay, some 200 bytes each, so that new nodes, and those that were away for long, can verify the
+// chain of hashes from the first one on. Nodes that join later replay the baseline, so only its superseded pushes are
+// erased. Changes of the state are erased once a whole state is recorded after them.
+func (s *Store) Forget(ctx context.Context, keep time.Duration, now time.Time) (int64, error) {
+	commands, err := s.forgetCommands(ctx, keep, now)
+	if err != nil {
+		return 0, err
+	}
+	pushes, err := s.forgetSuperseded(ctx, keep, now)
+	return commands + pushes, err
+}
+
+// forgetCommands is Forget for the entries outside the baseline.
+func (s *Store) forgetCommands(ctx context.Context, keep time.Duration, now time.Time) (int64, error) {
 	// Mostly there are none, and others need not wait while the log is read.
 	old, err := get(ctx, s, func(t *tx) ([]uint64, error) { return t.forgettable(keep, now) })
 	if err != nil || len(old) == 0 {
@@ -41,17 +50,13 @@ func (s *Store) Forget(ctx context.Context, keep time.Duration, now time.Time) (
 // forgettable returns the numbers of up to forgetAtOnce commands that are settled everywhere and older than
 // keep, without the baseline and changes of the state. It stops at the first younger one.
 func (t *tx) forgettable(keep time.Duration, now time.Time) (old []uint64, err error) {
-	id, err := t.identity()
+	settled, err := t.settledEverywhere()
 	if err != nil {
 		return nil, err
 	}
-	settled := `SELECT done FROM journal`
-	if id.Role == cluster.RoleManager {
-		settled = `SELECT coalesce(min(coalesce(json_extract(status, '$.done'), 0)), (SELECT max(seq) FROM log), 0) FROM node WHERE ` + belongs
-	}
 	err = t.each(`SELECT seq, targets, body FROM log WHERE kind = ? AND erased = 0 AND body IS NOT NULL
-		AND seq <= (`+settled+`) AND NOT `+isChange+` AND NOT `+forBaseline+`
-		AND seq NOT IN (`+inBacklog+`) ORDER BY seq`, []any{queue.KindCommand}, func(r *sql.Rows) error {
+		AND seq <= ? AND NOT `+isChange+` AND NOT `+forBaseline+`
+		AND seq NOT IN (`+inBacklog+`) ORDER BY seq`, []any{queue.KindCommand, settled}, func(r *sql.Rows) error {
 		var seq uint64
 		var encoded, body []byte
 		if err := r.Scan(&seq, &encoded, &body); err != nil {
@@ -74,4 +79,18 @@ func (t *tx) forgettable(keep time.Duration, now time.Time) (old []uint64, err e
 		return nil
 	})
 	return old, err
+}
+
+// settledEverywhere returns the last record that every member is done with, or on a node the last that it is done with.
+func (t *tx) settledEverywhere() (seq uint64, err error) {
+	id, err := t.identity()
+	if err != nil {
+		return 0, err
+	}
+	query := `SELECT coalesce((SELECT done FROM journal), 0)`
+	if id.Role == cluster.RoleManager {
+		query = `SELECT coalesce(min(coalesce(json_extract(status, '$.done'), 0)), (SELECT max(seq) FROM log), 0) FROM node WHERE ` + belongs
+	}
+	err = t.row(query, nil, []any{&seq})
+	return seq, err
 }

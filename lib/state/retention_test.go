@@ -22,7 +22,6 @@ func TestForget(t *testing.T) {
 		must(t, err)
 		return state.Draft{Kind: queue.KindCommand, Targets: targets, Body: body}
 	}
-	const day = 24 * time.Hour
 	baseline := queue.Targets{Scope: queue.ScopeBaseline}
 	_, err := s.Append(t.Context(), draft(queue.Members(), 40*day), draft(baseline, 40*day), draft(queue.Members(), 35*day),
 		draft(queue.Members(), 31*day), draft(queue.Members(), 2*day))

@@ -1,4 +1,4 @@
--- Schema 47, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 48, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -190,6 +190,10 @@ CREATE TABLE fence (
     handed_over INTEGER NOT NULL DEFAULT 0
 ) STRICT;
 
+CREATE TABLE final_push (
+    seq INTEGER PRIMARY KEY
+) STRICT;
+
 CREATE TABLE former_manager (
     name TEXT PRIMARY KEY,
     address TEXT NOT NULL,
@@ -278,7 +282,19 @@ CREATE TABLE log (
 ) STRICT;
 CREATE INDEX log_baseline ON log (seq) WHERE kind = 1 AND erased = 0 AND substr(targets, 1, 4) = x'01010102';
 CREATE INDEX log_change ON log (seq) WHERE targets = x'0101010302057374617465';
+CREATE TRIGGER log_deleted AFTER DELETE ON log
+BEGIN DELETE FROM log_piece WHERE seq = old.seq; END;
 CREATE INDEX log_sensitive ON log (seq) WHERE sensitive = 1 AND erased = 0;
+
+CREATE TABLE log_piece (
+    seq INTEGER NOT NULL,
+    position INTEGER NOT NULL,
+    piece INTEGER NOT NULL,
+    PRIMARY KEY (seq, position)
+) STRICT, WITHOUT ROWID;
+CREATE TRIGGER log_piece_deleted AFTER DELETE ON log_piece
+BEGIN DELETE FROM piece WHERE id = old.piece AND NOT EXISTS (SELECT 1 FROM log_piece WHERE piece = old.piece); END;
+CREATE INDEX log_piece_piece ON log_piece (piece);
 
 CREATE TABLE mail_address (
     name TEXT PRIMARY KEY,
@@ -391,6 +407,12 @@ CREATE TABLE op (
 CREATE TABLE pending_secret (
     digest BLOB PRIMARY KEY,
     seq INTEGER NOT NULL,
+    content BLOB NOT NULL
+) STRICT;
+
+CREATE TABLE piece (
+    id INTEGER PRIMARY KEY,
+    digest BLOB NOT NULL UNIQUE,
     content BLOB NOT NULL
 ) STRICT;
 

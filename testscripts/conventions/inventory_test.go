@@ -20,7 +20,8 @@ const clusterTables = `acme_account adopted_zone alert attempt backup balancing 
 	mail_smart_host node op policy profile profile_item reload reused_user roll settings silence site_uid snapshot standby
 	backlog baseline_edit pending_secret push pushed ran_on_manager secret_path term
 	tail takeover token traffic_server transfer_key turn undo verdict verification vip void withdrawn
-	cluster_address zone_upgrade zones_revision`
+	cluster_address zone_upgrade zones_revision
+	final_push log_piece piece`
 
 // TestInventory checks that each table and field is classified exactly once, and that everything classified exists.
 func TestInventory(t *testing.T) {

@@ -125,6 +125,18 @@ func stored(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 }
 
+// forget is the command "forget ROOT". It erases from the state what the daemon would once the retention period has passed.
+func forget(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 1 {
+		ts.Fatalf("usage: forget ROOT")
+	}
+	store, err := state.Open(context.Background(), host.At(args[0]).State)
+	ts.Check(err)
+	defer store.Close()
+	_, err = store.Forget(context.Background(), time.Hour, time.Now().Add(2*time.Hour))
+	ts.Check(err)
+}
+
 // readdress changes the address of the server below a root, whose daemon does
 // not run: such a server has the address given at setup.
 func readdress(ts *testscript.TestScript, neg bool, args []string) {

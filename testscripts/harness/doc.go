@@ -37,6 +37,7 @@
 //	readdress ROOT IP    change the address of the server there, whose daemon must not run
 //	age ROOT             leave the certificate there only a day; the daemon must not run either
 //	stored ROOT FILE     put sites and mail addresses into the state alone, likewise; see cluster.go
+//	forget ROOT          erase from the state what the retention period would; see cluster.go
 //	balance ROOT         start iwx-lb daemon there, and wait until it runs; for the commands
 //	                     end and signal, its name is ROOT/lb
 //	balance-with ROOT...  balance with iwx's HAProxy or an exported one, as $ENGINE says; see engine.go

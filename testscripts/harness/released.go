@@ -137,6 +137,7 @@ func downgrade() {
 			ALTER TABLE mail_domain DROP COLUMN filter; ALTER TABLE mail_domain DROP COLUMN move;
 			ALTER TABLE mail_domain DROP COLUMN former_filter; ALTER TABLE mail_domain DROP COLUMN filter_hosts;
 			ALTER TABLE mail_domain DROP COLUMN mx;
+			DROP TRIGGER log_deleted; DROP TABLE log_piece; DROP TABLE piece; DROP TABLE final_push;
 			DROP TABLE mail_grant; DROP TABLE reused_user; DROP TRIGGER site_stopped_mail;
 			DROP TABLE zone_upgrade; DROP TABLE cluster_address; ALTER TABLE vip DROP COLUMN publish;
 			DROP TABLE pushed; DROP TABLE baseline_edit; DROP TABLE push; DROP TABLE secret_path; DROP TABLE pending_secret;

@@ -50,6 +50,7 @@ func runScripts(t *testing.T, dir string, files, variables []string) {
 			"cluster":   makeCluster,
 			"readdress": readdress,
 			"stored":    stored,
+			"forget":    forget,
 			"age":       age,
 			"balance":   balance,
 			"cache":     cache,

@@ -67,7 +67,7 @@ func Prefixes(setting string) []netip.Prefix {
 // Queue is the [queue] table.
 type Queue struct {
 	RetryInterval time.Duration `toml:"retry_interval" scope:"server" default:"5m" min:"1s" max:"24h" doc:"How long a node waits before retrying a failed command, plus or minus 10%."`
-	HistoryDays   int           `toml:"history_days" scope:"server" inherit:"larger" default:"30" min:"1" max:"3650" doc:"Number of days to keep finished attempts with their output, and the contents of entries that all nodes have completed. Baseline entries, and the first and last attempt of a pending entry, are always kept."`
+	HistoryDays   int           `toml:"history_days" scope:"server" inherit:"larger" default:"30" min:"1" max:"3650" doc:"Number of days to keep finished attempts with their output, and the contents of entries that all nodes have completed. A push of the baseline is kept for this long after another has superseded it. Other baseline entries, and the first and last attempt of a pending entry, are always kept."`
 	HistoryMax    int           `toml:"history_max" scope:"server" inherit:"larger" default:"10000" min:"1" max:"10000000" doc:"Maximum number of finished attempts to keep per node. The oldest are deleted first. The manager also keeps at most 32 MiB per node."`
 	Timeout       time.Duration `toml:"timeout" scope:"cluster" default:"1h" min:"0" max:"30d" doc:"Time limit for commands queued without --timeout. 0 means no limit."`
 	PollWait      time.Duration `toml:"poll_wait" scope:"server" default:"50s" min:"1s" max:"2m" doc:"How long the manager holds a node's request open when there is nothing to send. This does not delay entries. Lower it if a firewall drops idle connections sooner."`

@@ -56,6 +56,9 @@ func Cancel(ctx context.Context, server *local.Server, o CancelOptions) error {
 			remarks = append(remarks, fmt.Sprintf("entry %d is already cancelled, %s", r.Seq, DescribeVoid(void)))
 			continue
 		}
+		if err := CheckNotFinal(ctx, server, "cancel", r.Seq); err != nil {
+			return err
+		}
 		// The void record has the same targets as the entry, so that it also reaches nodes that join
 		// later and would replay the entry as baseline.
 		included := lists.Filter(nodes, func(n cluster.Node) bool { return targets.Include(n.ID, n.Start, r.Seq) })
@@ -95,6 +98,19 @@ func Cancel(ctx context.Context, server *local.Server, o CancelOptions) error {
 		}
 	}
 	return nil
+}
+
+// CheckNotFinal fails if withdrawing the pushes would need earlier versions of their files that have been erased. verb
+// says what is refused for the first of them.
+func CheckNotFinal(ctx context.Context, server *local.Server, verb string, pushes ...uint64) error {
+	final, err := server.Store.FinalPush(ctx, pushes...)
+	if err != nil || final == 0 {
+		return err
+	}
+	err = fault.New(fault.Failed, "cannot %s entry %d: the earlier versions of its files are older than queue.history_days, "+
+		"and have been erased", verb, pushes[0])
+	return fault.Hint(err, "put the version that you want on this server, then: iwx-queue push FILE\n"+
+		"or keep new nodes from getting it: iwx-queue untrack FILE")
 }
 
 // cancel asks for confirmation, and writes the void records.

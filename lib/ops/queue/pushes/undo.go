@@ -44,6 +44,9 @@ func RehearseUndo(ctx context.Context, server *local.Server, name entries.Name, 
 	if push == nil || push.IsUndo() {
 		return nil, fault.Hint(fault.New(fault.Failed, "entry %d is not a push that can be undone: %s", r.Seq, entries.CommandLine(r.Body)), "iwx-queue list")
 	}
+	if err := entries.CheckNotFinal(ctx, server, "undo", append([]uint64{r.Seq}, push.Corrects...)...); err != nil {
+		return nil, err
+	}
 	members, err := server.Store.Statuses(ctx)
 	if err != nil {
 		return nil, err
