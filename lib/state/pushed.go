@@ -89,6 +89,12 @@ func (t *tx) indexRecovered(r *queue.Record) error {
 	return t.indexPush(r.Seq, targets, r.Body, isOwn)
 }
 
+// indexDiscarded notes that the nodes have run entries which the manager has given up. Any of them may have changed any
+// file, so the record that began this epoch stands for them in the index.
+func (t *tx) indexDiscarded() error {
+	return t.exec(`REPLACE INTO pushed (path, seq, recovered) SELECT ?, max(since), true FROM epoch`, unknownPath)
+}
+
 // indexAllPaths fills the table pushed from a manager's log.
 func (t *tx) indexAllPaths() error {
 	return t.eachStoredPush(func(seq uint64, _ queue.Targets, command *queue.Command) error {

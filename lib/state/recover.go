@@ -485,6 +485,9 @@ func (s *Store) Accept(ctx context.Context, ids []string, at int64, who string) 
 					return err
 				}
 			}
+			if err := t.indexDiscarded(); err != nil {
+				return err
+			}
 			n.Tail.Accepted = true
 			if err := t.forgetTail(n.ID, n.Tail); err != nil {
 				return err

@@ -77,8 +77,30 @@ func (f *fleet) Restore(meanwhile func()) {
 	f.ts.Check(os.Rename(filepath.Join(root+".lost", share), filepath.Join(root, share)))
 	run(f.ts, "iwx-cluster-setup", "--root", root, "restore", backup, "--key", f.ts.MkAbs("recovery.key"), "--address", address)
 	start(f.ts, false, []string{root})
-	const allDiverged = `! iwx-node --root "$0" status -H -o state | grep -v diverged`
-	waitFor(f.ts, false, []string{"sh", "-c", allDiverged, root})
+	f.recoverEntries(root)
+}
+
+func (f *fleet) RollBack(meanwhile func()) {
+	root := managerRoot(f.ts)
+	image := f.ts.MkAbs("history.image")
+	run(f.ts, "iwx-queue", "--root", root, "wait")
+	end(f.ts, false, []string{root})
+	f.ts.Check(f.ts.Exec("cp", "-a", root, image))
+	start(f.ts, false, []string{root})
+	meanwhile()
+	run(f.ts, "iwx-queue", "--root", root, "wait")
+	end(f.ts, false, []string{root})
+
+	f.ts.Check(os.RemoveAll(root))
+	f.ts.Check(os.Rename(image, root))
+	start(f.ts, false, []string{root})
+	f.recoverEntries(root)
+}
+
+// recoverEntries takes back the entries that a manager has lost, once all nodes have noticed that.
+func (f *fleet) recoverEntries(root string) {
+	const allAhead = `! iwx-node --root "$0" status -H -o state | grep -v -e diverged -e rewound`
+	waitFor(f.ts, false, []string{"sh", "-c", allAhead, root})
 	waitFor(f.ts, false, []string{"iwx-queue", "--root", root, "recover", "--dry-run"})
 	run(f.ts, "iwx-queue", "--root", root, "recover", "--yes", "--key", f.ts.MkAbs("recovery.key"))
 }

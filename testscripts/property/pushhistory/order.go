@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,8 +15,9 @@ import (
 )
 
 // This file has a history in which the manager is often not the best source: pushes overlap, the standby is halted or
-// stopped when it takes over, and the manager is restored from an old backup. A cron job pushes all files after each of
-// those. Every edit gives a file a higher version, and nothing is undone. The rules are:
+// stopped when it takes over, and the manager is restored from an old backup or rolled back to a disk snapshot. A cron job
+// pushes all files after each of those. Every edit gives a file a higher version, whether it is pushed or made by a command
+// on all servers, and nothing is undone. The rules are:
 //
 //   - no node ever gets a lower version of a file than it has had;
 //   - each entry that a surviving node has acknowledged stays in the manager's log.
@@ -54,7 +56,7 @@ func RunWithStaleManagers(ts *testscript.TestScript, seed uint64, cluster Cluste
 		h.pushNewVersion(name)
 	}
 
-	events := []func(){h.overlap, h.overlap, h.promoteHalted, h.promoteStopped, h.restore}
+	events := []func(){h.overlap, h.overlap, h.promoteHalted, h.promoteStopped, h.restore, h.rollBack}
 	h.Shuffle(len(events), func(i, j int) { events[i], events[j] = events[j], events[i] })
 	for _, event := range events {
 		event()
@@ -88,7 +90,21 @@ func (h *orderHistory) writeVersion(name string, version int) {
 // pushNewVersion edits and pushes a file, and waits for the oldest node. Other nodes may be halted or stopped.
 func (h *orderHistory) pushNewVersion(name string) {
 	h.must(pushOf(h.edit(name))...)
-	entry := strings.TrimSpace(h.ReadFile("stdout"))
+	h.await(strings.TrimSpace(h.ReadFile("stdout")))
+}
+
+// runEdit is like pushNewVersion, but a command edits the file on each server.
+func (h *orderHistory) runEdit(name string) {
+	h.version++
+	h.must("run", "--", fmt.Sprintf("echo %d >$IWX_ROOT%s; %s", h.version, name, noteVersions))
+	h.await(queuedAs.FindStringSubmatch(h.ReadFile("stderr"))[1])
+}
+
+// queuedAs finds the number of a new entry.
+var queuedAs = regexp.MustCompile(`queued as (\d+)`)
+
+// await waits until the oldest node has run an entry.
+func (h *orderHistory) await(entry string) {
 	h.cluster.AwaitEntry(h.oldest(), entry)
 	h.acknowledged = append(h.acknowledged, entry)
 }
@@ -99,6 +115,7 @@ func (h *orderHistory) pushSomething() {
 	for range 1 + h.IntN(3) {
 		h.pushNewVersion(h.anyFile())
 	}
+	h.runEdit(h.anyFile())
 }
 
 // overlap edits and pushes a file while an earlier push of it, or of its directory, is in its reload on the manager.
@@ -138,13 +155,24 @@ func (h *orderHistory) promoteStopped() {
 // restore replaces the manager with a new server, from a backup that lacks some pushes. That server has stock files.
 func (h *orderHistory) restore() {
 	h.Logf("> %s is restored", h.manager)
-	if h.standby != nil {
-		h.cluster.DropStandby(h.standby.root)
-		h.standby = nil
-	}
+	h.dropStandby()
 	h.cluster.Restore(h.pushSomething)
 	for _, name := range versioned {
 		h.writeVersion(name, 0)
+	}
+}
+
+// rollBack takes the manager's disk back to a snapshot that lacks some pushes and commands.
+func (h *orderHistory) rollBack() {
+	h.Logf("> %s is rolled back", h.manager)
+	h.dropStandby()
+	h.cluster.RollBack(h.pushSomething)
+}
+
+func (h *orderHistory) dropStandby() {
+	if h.standby != nil {
+		h.cluster.DropStandby(h.standby.root)
+		h.standby = nil
 	}
 }
 
@@ -153,6 +181,7 @@ func (h *orderHistory) pushFromCron() {
 	for _, name := range slices.Concat(directories, versioned) {
 		h.mayRefuse("may be out of date", pushOf(name, "-q", "--if-changed")...)
 	}
+	h.mayRefuse("may be out of date", "push", "-q", "--all")
 	h.must("wait")
 }
 

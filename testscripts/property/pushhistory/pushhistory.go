@@ -37,7 +37,8 @@ type Cluster interface {
 
 	// These call meanwhile while the standby's daemon is stopped, and between the backup and the loss of the manager.
 	FailOverToStopped(root string, meanwhile func())
-	Restore(meanwhile func()) // the new manager has the same root directory, and has recovered the nodes' records
+	Restore(meanwhile func())  // the new manager has the same root directory, and has recovered the nodes' records
+	RollBack(meanwhile func()) // likewise, but its whole disk is as it was before meanwhile
 
 	Name(root string) string
 	AwaitEntry(root, entry string) // waits until a node has run it
