@@ -2,7 +2,7 @@ package pushes
 
 import (
 	"cmp"
-	"runtime"
+	"runtime/debug"
 	"slices"
 	"time"
 
@@ -50,6 +50,14 @@ func contentSize(push *queue.Push) (size int) {
 	return size
 }
 
+// limitGarbage keeps the memory of this process close to the size of a push that needs several entries. Encoding those and
+// reading their earlier versions leaves garbage, and the collector would wait until that is as large as the files.
+func limitGarbage(push *queue.Push) {
+	if size := int64(contentSize(push)); size > install.MaxEntry {
+		debug.SetMemoryLimit(size + max(size/4, 6*install.MaxEntry))
+	}
+}
+
 // commandFor returns the template with the command line and the input of a push.
 func commandFor(push *queue.Push, template queue.Command) (*queue.Command, error) {
 	command := &template
@@ -60,7 +68,6 @@ func commandFor(push *queue.Push, template queue.Command) (*queue.Command, error
 // addEntryPerFile adds an entry for each path that the push names. So that a large push is in memory only once, the
 // content of each file becomes a part of its entry, and the copy that was read is freed.
 func addEntryPerFile(b *entries.Batch, push *queue.Push, template queue.Command) error {
-	garbage := 0 // bytes
 	for _, name := range lists.Map(push.Named(), func(it queue.Item) string { return it.Path }) {
 		part := *push
 		part.Items = lists.Filter(push.Items, func(it queue.Item) bool { return host.Within(name, it.Path) })
@@ -77,12 +84,6 @@ func addEntryPerFile(b *entries.Batch, push *queue.Push, template queue.Command)
 		}
 		if file := lists.Find(push.Items, func(it queue.Item) bool { return it.Path == name }); file.Kind == queue.ItemFile {
 			file.Content = encoded.Stdin
-		}
-		// Left to itself, the collector would wait until the garbage is as large as the files.
-		garbage += len(encoded.Stdin)
-		if garbage >= install.MaxEntry/4 {
-			runtime.GC()
-			garbage = 0
 		}
 	}
 	return nil

@@ -166,6 +166,7 @@ func (d *Draft) Compare(ctx context.Context) ([]adhoc.Answer, error) {
 
 // Prepare checks the push unless force is set, fits it in with the earlier ones, and fills the batch with its entries.
 func (d *Draft) Prepare(ctx context.Context, force bool) (err error) {
+	limitGarbage(d.Push)
 	if d.history, err = tracked.ReadHistory(ctx, d.Server, d.key, d.Push.NamedPaths(), nil); err != nil {
 		return err
 	}
