@@ -226,7 +226,7 @@ func (r *Record) IsUndoable() bool {
 		return false
 	}
 	push := command.Push()
-	return push != nil && !push.IsUndo() && !push.HasSecrets()
+	return push != nil && !push.IsUndo() && !push.IsSensitive()
 }
 
 // Corrected returns Push.Corrects from the environment of a push.

@@ -32,3 +32,6 @@ func (k DigestKey) OfSum(sum []byte) []byte {
 func (p *Push) HasSecrets() bool {
 	return slices.ContainsFunc(p.Items, func(it Item) bool { return it.Secret })
 }
+
+// IsSensitive reports whether the push was made with --sensitive.
+func (p *Push) IsSensitive() bool { return slices.Contains(p.Flags, "--sensitive") }

@@ -181,7 +181,7 @@ func (o *owing) load(ctx context.Context, s *Store) (err error) {
 	if o.past.Terms, err = s.Terms(ctx); err != nil {
 		return err
 	}
-	if o.past.RanOnManager, err = s.ranOnManager(ctx); err != nil {
+	if o.past.RanOnManager, err = s.RanOnManager(ctx); err != nil {
 		return err
 	}
 	// A void record from before the start was meant for an earlier installation of this server.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/queue"
 )
 
 // Terms returns the cluster's managers, oldest first. On a node, there are none.
@@ -91,7 +92,7 @@ func (s *Store) Past(ctx context.Context, n *cluster.Registration) (*cluster.Pas
 	if past.Terms, err = s.Terms(ctx); err != nil {
 		return nil, err
 	}
-	if past.RanOnManager, err = s.ranOnManager(ctx); err != nil {
+	if past.RanOnManager, err = s.RanOnManager(ctx); err != nil {
 		return nil, err
 	}
 	err = s.view(ctx, func(t *tx) error {
@@ -100,7 +101,24 @@ func (s *Store) Past(ctx context.Context, n *cluster.Registration) (*cluster.Pas
 	return past, err
 }
 
-// ranOnManager returns the numbers of the entries that iwx-queue run has queued.
-func (s *Store) ranOnManager(ctx context.Context) (map[uint64]bool, error) {
+// RanOnManager returns the numbers of the entries that iwx-queue run has queued.
+func (s *Store) RanOnManager(ctx context.Context) (map[uint64]bool, error) {
 	return getPairs[uint64, bool](ctx, s, `SELECT seq, true FROM ran_on_manager`)
+}
+
+// TermStart returns the record with which this manager took over, and its time. Both are zero for a cluster's founder.
+func (s *Store) TermStart(ctx context.Context) (seq uint64, at time.Time, err error) {
+	seq, err = getOne[uint64](ctx, s, `SELECT coalesce(min(since), 0) FROM epoch WHERE epoch > 1 AND epoch = (SELECT max(epoch) FROM term)`)
+	if err != nil || seq == 0 {
+		return 0, at, err
+	}
+	record, err := s.Record(ctx, seq)
+	if err != nil {
+		return 0, at, err
+	}
+	epoch, err := queue.DecodeEpoch(record.Body)
+	if err != nil {
+		return 0, at, err
+	}
+	return seq, time.UnixMilli(epoch.At), nil
 }

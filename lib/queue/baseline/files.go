@@ -73,7 +73,7 @@ func Overwrites(later, earlier *queue.Push) bool {
 		return false
 	}
 	if slices.Equal(later.NamedPaths(), earlier.NamedPaths()) {
-		return later.HasCommands() || !earlier.HasCommands()
+		return !later.Drops(earlier)
 	}
 	repeatsCommands := later.Check == earlier.Check && later.Reload == earlier.Reload
 	return (repeatsCommands || !earlier.HasCommands()) && later.CopiesLike(earlier)

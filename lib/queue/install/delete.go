@@ -111,12 +111,31 @@ func (n Node) mustStay(path string, info fs.FileInfo) bool {
 		info.IsDir() && parent.Sys().(*syscall.Stat_t).Dev != info.Sys().(*syscall.Stat_t).Dev {
 		return true
 	}
-	var head []byte
-	target, _ := filepath.EvalSymlinks(file) // A dangling link has no content.
-	if f, _, err := openRegular(target); err == nil {
-		defer f.Close()
-		head, _ = io.ReadAll(io.LimitReader(f, filelint.NoticeSize))
-	}
+	head := headOf(file)
 	return filelint.Managed(path, head) || filelint.CheckNotState(n.Paths, file) != nil ||
 		slices.ContainsFunc(filelint.File(n.Paths, file, path, head), func(f filelint.Finding) bool { return f.Name == "personal" })
+}
+
+// headOf returns the beginning of a file, or of a link's target. Anything else has no content.
+func headOf(file string) []byte {
+	target, _ := filepath.EvalSymlinks(file)
+	f, _, err := openRegular(target)
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	head, _ := io.ReadAll(io.LimitReader(f, filelint.NoticeSize))
+	return head
+}
+
+// IsManaged reports whether iwx writes a file on each server, or the file that a link leads to.
+func (n Node) IsManaged(path string) bool {
+	head := headOf(filepath.Join(n.Root, path))
+	return head != nil && filelint.Managed(path, head)
+}
+
+// IsOwn reports whether a path belongs to this server alone, so that no push would delete it on a node.
+func (n Node) IsOwn(path string) bool {
+	info, err := os.Lstat(filepath.Join(n.Root, path))
+	return err == nil && n.mustStay(path, info)
 }

@@ -38,6 +38,9 @@ type Reader struct {
 	Shares []string // the paths of the shared storage, for Delete
 	Follow bool     // symbolic links are replaced by their targets
 
+	// Skip reports whether to leave out something that is in a pushed directory. It may be nil.
+	Skip func(path string) bool
+
 	Items         []queue.Item
 	Findings      []filelint.Finding // likely mistakes
 	LinkedParents []Link             // the directories above the named paths that are symbolic links
@@ -128,16 +131,6 @@ func (r *Reader) Override(part *Reader) {
 		}
 	}
 	r.followed = append(r.followed, part.followed...)
-}
-
-// Followed returns the paths that were read through symbolic links, with their targets.
-func (r *Reader) Followed() (links []Link) {
-	for _, link := range r.followed {
-		_, path := filelint.Within(r.Paths.Root, link.Path)
-		_, target := filelint.Within(r.Paths.Root, link.Target)
-		links = append(links, Link{path, target})
-	}
-	return links
 }
 
 // explainReading adds the next step to an error that may come from a change of the files while they are read.
@@ -250,6 +243,9 @@ func (r *Reader) add(ctx context.Context, inside string) error {
 	}
 	slices.Sort(names)
 	for _, name := range names {
+		if r.Skip != nil && r.Skip(filepath.Join(inside, name)) {
+			continue
+		}
 		if err := r.add(ctx, filepath.Join(inside, name)); err != nil {
 			return err
 		}

@@ -32,7 +32,7 @@ func (v *pushVerb) runAll(c *cli.Context, server *local.Server) error {
 // compareAll shows what the tracked pushes would change. Only the nodes that have not been compared yet need to see all.
 func (v *pushVerb) compareAll(c *cli.Context, server *local.Server, repeats *pushes.Repeats) error {
 	list := repeats.Pushes
-	if repeats.IsPartial {
+	if repeats.Unknown != nil {
 		list = append(list, repeats.Others...)
 	}
 	if list != nil {
@@ -52,6 +52,11 @@ func (v *pushVerb) compareAll(c *cli.Context, server *local.Server, repeats *pus
 func (v *pushVerb) repeat(c *cli.Context, server *local.Server, repeats *pushes.Repeats) error {
 	if repeats.Pushes == nil && repeats.Lost == nil && !v.Quiet {
 		c.Notef("nothing to do: no tracked file has changed")
+	}
+	if !v.Quiet {
+		for _, node := range repeats.Unknown {
+			c.Notef("%s was not compared; its queue is %s", node.Name, node.QueueState())
+		}
 	}
 	var drafts []*pushes.Draft
 	for i, options := range repeats.Pushes {

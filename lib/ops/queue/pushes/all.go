@@ -2,7 +2,6 @@ package pushes
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -19,18 +18,17 @@ import (
 
 // Repeats is the work of iwx-queue push --all.
 type Repeats struct {
-	Pushes    []Options // those whose files differ on some server, in the order in which they were first pushed
-	Others    []Options // the other tracked pushes
-	IsPartial bool      // some nodes could not be compared
-	Lost      error     // names the tracked paths that the manager no longer has; their pushes are in neither list
-
-	compared []string // the names of the nodes that have answered
+	Pushes   []Options      // those whose files differ on some server, in the order in which to repeat them
+	Others   []Options      // the other tracked pushes
+	Compared []string       // the names of the nodes that have answered
+	Unknown  []cluster.Node // the other members
+	Lost     error          // names the tracked paths that the manager no longer has; the pushes leave them out
 }
 
 // Unchanged returns the result of a comparison in which no node differs.
 func (r *Repeats) Unchanged() []adhoc.Answer {
-	answers := make([]adhoc.Answer, len(r.compared))
-	for i, name := range r.compared {
+	answers := make([]adhoc.Answer, len(r.Compared))
+	for i, name := range r.Compared {
 		answers[i].Server, answers[i].Outcome = name, cluster.OutcomeDone
 	}
 	return answers
@@ -48,36 +46,36 @@ func FindRepeats(ctx context.Context, server *local.Server) (*Repeats, error) {
 	if err != nil {
 		return nil, err
 	}
-	changed, lost := map[string]bool{}, map[string]bool{}
+	repeats := &Repeats{Compared: comparison.Compared, Unknown: comparison.Unknown}
+	var changed []string
+	lost := host.PathSet{}
 	for _, difference := range comparison.Differences {
-		if difference.IsLost {
+		switch {
+		case difference.IsInherited, lost.Covers(difference.Path):
+		case difference.IsLost:
 			lost[difference.Path] = true
-		} else {
-			changed[difference.Path] = true
+		default:
+			changed = append(changed, difference.Path)
 		}
 	}
+	if len(lost) > 0 {
+		repeats.Lost = errLost(slices.Sorted(maps.Keys(lost)))
+	}
 
-	repeats := &Repeats{IsPartial: len(comparison.Compared) < comparison.Members, compared: comparison.Compared}
-	recipes := set.Recipes()
+	recipes := targetsFirst(server.Root, set.Recipes(), changed, comparison)
 	pushed := map[string]bool{}
 	for _, recipe := range recipes {
-		if missing := lists.Filter(recipe.Paths, func(name string) bool { return lost[name] }); missing != nil {
-			repeats.Lost = errors.Join(repeats.Lost, errLost(missing))
+		options := optionsOf(recipe)
+		options.Names = lists.Filter(recipe.Paths, func(name string) bool { return comparison.ManagerHas(name) || options.Delete && !lost.Covers(name) })
+		if options.Names == nil {
 			continue
 		}
-		options := optionsOf(recipe)
-		options.Names = lists.Filter(recipe.Paths, func(name string) bool { return options.Delete || comparison.ManagerHas(name) })
-		if options.Names == nil {
-			continue // A mirrored directory above deletes them.
-		}
-		options.overrides = overridesOf(recipe, recipes, comparison)
+		options.overrides, options.skip = overridesOf(recipe, recipes, comparison), set.LeavesOut
 		isNeeded := false
-		for name := range changed {
-			if recipe.Covers(name) {
-				isNeeded = isNeeded || !pushed[name] || recipe.Push.HasCommands() || options.Delete
-				options.hasNewFiles = options.hasNewFiles || !set.Has(name)
-				pushed[name] = true
-			}
+		for _, name := range lists.Filter(changed, host.NewPathSet(options.Names).Covers) {
+			isNeeded = isNeeded || !pushed[name] || recipe.Push.HasCommands() || options.Delete
+			options.hasNewFiles = options.hasNewFiles || !set.Has(name)
+			pushed[name] = true
 		}
 		if isNeeded {
 			repeats.Pushes = append(repeats.Pushes, options)
@@ -85,23 +83,39 @@ func FindRepeats(ctx context.Context, server *local.Server) (*Repeats, error) {
 			repeats.Others = append(repeats.Others, options)
 		}
 	}
-	next := host.PathSet{}
+	var next []string
 	for i, options := range slices.Backward(repeats.Pushes) {
-		repeats.Pushes[i].pushedNext = maps.Clone(next)
-		for name := range changed {
-			if host.NewPathSet(options.Names).Covers(name) {
-				next[name] = true
-			}
-		}
+		repeats.Pushes[i].pushedNext = host.NewPathSet(next)
+		next = append(next, lists.Filter(changed, host.NewPathSet(options.Names).Covers)...)
 	}
 	return repeats, nil
+}
+
+// targetsFirst returns the pushes in their order, except that one with the new target of a changed link precedes the link's.
+func targetsFirst(root string, recipes []*tracked.Recipe, changed []string, comparison *tracked.Comparison) []*tracked.Recipe {
+	isChanged := host.NewPathSet(changed).Covers
+	var ordered []*tracked.Recipe
+	for _, recipe := range recipes {
+		for _, link := range comparison.ManagerLinks(lists.Filter(changed, recipe.Covers)) {
+			target := targetOf(root, link)
+			if recipe.Covers(target) || !isChanged(target) {
+				continue
+			}
+			for _, other := range recipes {
+				if other.Covers(target) {
+					ordered = lists.AppendNew(ordered, other)
+				}
+			}
+		}
+		ordered = lists.AppendNew(ordered, recipe)
+	}
+	return ordered
 }
 
 // errLost returns the error for tracked paths that the manager does not have.
 func errLost(paths []string) error {
 	err := fault.New(fault.Failed, "this server no longer has the tracked %s, so the nodes keep theirs", tracked.QuoteAll(paths))
-	return fault.Hint(err, "restore it here, or delete it on the nodes: iwx-queue push --delete %[1]s\n"+
-		"to leave it alone from now on: iwx-queue untrack %[1]s", queue.Join(paths[:min(len(paths), 10)]))
+	return fault.Hint(err, "restore it here, or delete it on the nodes: iwx-queue push --delete %s", queue.Join(paths[:min(len(paths), 100)]))
 }
 
 // optionsOf returns the options with which a push was made, except for its names.
@@ -110,7 +124,7 @@ func optionsOf(recipe *tracked.Recipe) Options {
 	options := Options{
 		Mode: push.Flag("--mode"), Owner: push.Flag("--owner"), Delete: push.Deletes(), Follow: push.FollowsLinks(),
 		Check: push.Check, Reload: push.Reload, IfChanged: push.IfChanged,
-		NodesOnly: slices.Contains(push.Flags, "--nodes-only"), Sensitive: slices.Contains(push.Flags, "--sensitive"),
+		NodesOnly: slices.Contains(push.Flags, "--nodes-only"), Sensitive: push.IsSensitive(),
 		isRepeat: true,
 	}
 	options.Rolling = push.Flag("--rolling")

@@ -76,7 +76,7 @@ func (d *Draft) outsideLinks() (links []outsideLink) {
 		if item.Kind != queue.ItemLink {
 			continue
 		}
-		target := d.targetOf(item)
+		target := targetOf(d.Server.Root, item)
 		if _, err := os.Stat(filepath.Join(d.Server.Root, target)); err == nil && !covers(target) {
 			links = append(links, outsideLink{item.Path, target, named[item.Path]})
 		}
@@ -85,12 +85,12 @@ func (d *Draft) outsideLinks() (links []outsideLink) {
 }
 
 // targetOf returns the absolute path that a link leads to.
-func (d *Draft) targetOf(link queue.Item) string {
+func targetOf(root string, link queue.Item) string {
 	target := string(link.Content)
 	if !filepath.IsAbs(target) {
 		return filepath.Join(filepath.Dir(link.Path), target)
 	}
-	_, inside := filelint.Within(d.Server.Root, filepath.Clean(target))
+	_, inside := filelint.Within(root, filepath.Clean(target))
 	return inside
 }
 
@@ -125,16 +125,19 @@ func (d *Draft) checkDeletedTargets(ctx context.Context) error {
 	}
 	covers, after := d.Push.Covers(), baseline.Files{}
 	after.Prepend(d.versions)
+	var links []string
 	for _, link := range set.Files.Items() {
 		if link.Kind != queue.ItemLink || covers(link.Path) || d.options.pushedNext.Covers(link.Path) {
 			continue
 		}
-		target := d.targetOf(link)
+		target := targetOf(d.Server.Root, link)
 		if set.Has(target) && covers(target) && tracked.VersionAt(after, target).Kind == queue.ItemGone {
-			err := fault.New(fault.Failed, "nothing was pushed, since the nodes have a link from %s to %s, which this push deletes",
-				queue.Quote(link.Path), queue.Quote(target))
-			return fault.Hint(err, "remove or change the link here, and push that first: iwx-queue push --delete %s", queue.Quote(link.Path))
+			links = append(links, link.Path)
 		}
 	}
-	return nil
+	if links == nil {
+		return nil
+	}
+	err = fault.New(fault.Failed, "nothing was pushed, since it deletes what the nodes' %s links to", tracked.QuoteAll(links))
+	return fault.Hint(err, "once the links are gone or changed here, push them first: iwx-queue push --delete %s", queue.Join(links))
 }

@@ -39,9 +39,10 @@ type Options struct {
 
 	// These are for the pushes that FindRepeats returns.
 	isRepeat    bool
-	hasNewFiles bool         // it has files that are not tracked yet
-	overrides   []Options    // other ways to read some of its files
-	pushedNext  host.PathSet // the paths that the following pushes change
+	hasNewFiles bool                   // it has files that are not tracked yet
+	overrides   []Options              // other ways to read some of its files
+	skip        func(path string) bool // see install.Reader.Skip
+	pushedNext  host.PathSet           // the paths that the following pushes change
 }
 
 // IsZero reports whether the options neither name files nor say how to push them.
@@ -91,10 +92,11 @@ type Draft struct {
 	files     *install.Reader
 	key       queue.DigestKey
 	versions  []queue.Item // of the items of Push, in the same order; see package tracked
+	set       *tracked.Set // the tracked pushes of its paths
 	history   *tracked.History
 	secrets   state.Secrets
 	readAt    uint64         // the end of the log before the files were read
-	known     baseline.Files // what the baseline has at the pushed paths; set by Prepare
+	known     baseline.Files // what the baseline has at the pushed paths
 	isTracked bool           // set by Prepare
 	mistakes  []lint.Finding // serious ones, beside those that the reader has found; set by Prepare
 }
@@ -127,13 +129,16 @@ func Read(ctx context.Context, server *local.Server, o Options) (*Draft, error) 
 		return nil, err
 	}
 	draft.versions = tracked.VersionsOf(draft.key, push.Items)
+	if draft.set, err = tracked.Load(ctx, server, push.NamedPaths()); err != nil {
+		return nil, err
+	}
+	draft.known = draft.set.Files
 	return draft, draft.markSecrets(ctx)
 }
 
 // isTemporary reports whether all paths of a push are in directories that the system empties by itself.
 func isTemporary(push *queue.Push) bool {
-	temporary := host.NewPathSet([]string{"/tmp", "/var/tmp", "/run", "/dev/shm"})
-	return !slices.ContainsFunc(push.NamedPaths(), func(name string) bool { return !temporary.Covers(name) })
+	return !slices.ContainsFunc(push.NamedPaths(), func(name string) bool { return !tracked.IsTemporary(name) })
 }
 
 // readFiles reads the files that the options name.
@@ -141,6 +146,10 @@ func readFiles(ctx context.Context, server *local.Server, o Options) (*install.R
 	files := &install.Reader{
 		Paths: server.Paths, Shares: server.Config.Storage.Paths(),
 		Mode: o.Mode, Owner: o.Owner, Delete: o.Delete, Follow: o.Follow,
+		Skip: install.Node{Paths: server.Paths}.IsManaged,
+	}
+	if o.skip != nil {
+		files.Skip = o.skip
 	}
 	if err := files.Read(ctx, o.Names); err != nil {
 		return nil, err
@@ -175,26 +184,21 @@ func (d *Draft) Prepare(ctx context.Context, force bool) (err error) {
 			return err
 		}
 	}
-	set, err := tracked.Load(ctx, d.Server, d.Push.NamedPaths())
-	if err != nil {
-		return err
-	}
-	d.known = set.Files
 	if d.options.isRepeat {
 		if err := d.checkEmptied(); err != nil {
 			return err
 		}
 	}
-	if len(set.Pushes) > 0 && d.Targets.Scope == queue.ScopeMembers && !d.options.NoBaseline {
+	if len(d.set.Pushes) > 0 && d.Targets.Scope == queue.ScopeMembers && !d.options.NoBaseline {
 		d.Targets.Scope = queue.ScopeBaseline
 	}
 	push, isSensitive, err := d.entryPush(ctx)
 	if err != nil {
 		return err
 	}
-	push.Unchanged = d.isUnchanged()
+	push.Unchanged = !d.options.isRepeat && d.isUnchanged() // A repeat may repair a node's own edit.
 	d.isTracked = d.Targets.Scope == queue.ScopeBaseline
-	if err := d.relate(ctx, push, set); err != nil {
+	if err := d.relate(ctx, push); err != nil {
 		return err
 	}
 	if err := addEntries(d.Batch, push, d.options.Timeout, isSensitive); err != nil {

@@ -60,23 +60,26 @@ func (d *Draft) checkBehind(ctx context.Context) error {
 	}
 	// A node that has not come this far cannot show what the missed entries have done.
 	nodes := lists.Filter(d.Nodes, func(n cluster.Node) bool { return n.Settled(max(lastMissed, slices.Max(numbers))) })
+	// Nor can one that has joined since, so it is only trusted if no older node is left.
+	isWitness := func(n cluster.Node) bool { return n.Start <= lastMissed }
+	needsWitness := slices.ContainsFunc(d.Nodes, isWitness)
 	versions := d.versionsBelow(doubtful)
 	hasAnswer := false
 	for i, answer := range d.askNodes(ctx, nodes, tracked.Question{Items: versions.Items(), Packaged: true}) {
 		if answer.Error != "" {
 			continue
 		}
-		hasAnswer = true
+		hasAnswer = hasAnswer || !needsWitness || isWitness(nodes[i])
 		if unknown := unknownVersions(answer, versions, known); unknown != nil {
-			return d.refuseAsOlder("%s may be out of date here: this server has never run entry %d, and %s has a version "+
+			return d.refuseAsOlder("%s may be out of date here: this server has missed entries up to %d, and %s has a version "+
 				"that it does not know", tracked.QuoteAll(unknown), lastMissed, nodes[i].Name)
 		}
 	}
 	if hasAnswer {
 		return nil
 	}
-	err = fault.New(fault.Busy, "nothing was pushed, since %s may be out of date here: this server has never run entry %d, "+
-		"and no node that has run it answers", tracked.QuoteAll(doubtful), lastMissed)
+	err = fault.New(fault.Busy, "nothing was pushed, since %s may be out of date here: this server has missed entries up to %d, "+
+		"and no node that has run them answers", tracked.QuoteAll(doubtful), lastMissed)
 	return fault.Hint(err, "repeat this push once a node is current: iwx-queue status\nif the files here are right, add --force")
 }
 
@@ -137,7 +140,7 @@ func unknownVersions(node tracked.Answer, pushed baseline.Files, known *tracked.
 
 // checkUndone fails if the push would give the nodes a version again that an undo has taken from them.
 func (d *Draft) checkUndone(ctx context.Context) error {
-	undone := lists.Filter(d.versions, func(version queue.Item) bool { return d.history.UndoneAs(version) != 0 })
+	undone := lists.Filter(slices.Concat(d.versions, d.deletions()), func(version queue.Item) bool { return d.history.UndoneAs(version) != 0 })
 	if undone == nil {
 		return nil
 	}
@@ -204,12 +207,20 @@ func (d *Draft) isUnchanged() bool {
 			return false
 		}
 	}
-	versions := baseline.Files{}
-	versions.Prepend(d.versions)
-	for name, old := range last {
-		if _, has := versions[name]; !has && old.Kind != queue.ItemGone && versions.Closed(name) {
-			return false
+	return d.deletions() == nil
+}
+
+// deletions returns a version for each path of the last pushes that this one deletes without naming it.
+func (d *Draft) deletions() (versions []queue.Item) {
+	if !d.Push.Deletes() {
+		return nil
+	}
+	after := baseline.Files{}
+	after.Prepend(d.versions)
+	for _, old := range d.history.Last.Items() {
+		if _, stays := after[old.Path]; !stays && old.Kind != queue.ItemGone && after.Closed(old.Path) {
+			versions = append(versions, tracked.VersionAt(after, old.Path))
 		}
 	}
-	return true
+	return versions
 }

@@ -7,7 +7,6 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/ops/queue/entries"
-	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
 	"iwx/lib/state"
@@ -15,10 +14,10 @@ import (
 )
 
 // relate fits the entry of a push in with the earlier ones: it keeps a mere repetition out of the baseline, and replaces
-// the pushes that have failed. set has the tracked pushes of its paths.
-func (d *Draft) relate(ctx context.Context, push *queue.Push, set *tracked.Set) error {
-	if len(set.Pushes) > 0 {
-		last := set.Pushes[0]
+// the pushes that have failed.
+func (d *Draft) relate(ctx context.Context, push *queue.Push) error {
+	if len(d.set.Pushes) > 0 {
+		last := d.set.Pushes[0]
 		isRepetition, err := d.isRepetition(ctx, last)
 		if err != nil {
 			return err

@@ -38,7 +38,7 @@ func RehearseUndo(ctx context.Context, server *local.Server, name entries.Name, 
 		return nil, err
 	}
 	push := r.Push()
-	if r.Erased || push != nil && push.HasSecrets() {
+	if r.Erased || push != nil && push.IsSensitive() {
 		return nil, fault.Hint(fault.New(fault.Failed, "entry %d cannot be undone: it was sensitive, or is too old", r.Seq), pushInstead)
 	}
 	if push == nil || push.IsUndo() {
@@ -69,7 +69,11 @@ func RehearseUndo(ctx context.Context, server *local.Server, name entries.Name, 
 	if err != nil {
 		return nil, err
 	}
-	answers, err := compare(ctx, b, lists.Filter(b.Nodes, func(n cluster.Node) bool { return n.Settled(last) }), undo, nil, false)
+	hasSecrets, err := touchesSecrets(ctx, server, push)
+	if err != nil {
+		return nil, err
+	}
+	answers, err := compare(ctx, b, lists.Filter(b.Nodes, func(n cluster.Node) bool { return n.Settled(last) }), undo, nil, hasSecrets)
 	if err != nil {
 		return nil, err
 	}

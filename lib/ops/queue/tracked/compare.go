@@ -4,12 +4,11 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"iwx/lib/cluster"
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
-	"iwx/lib/queue/install"
-	"iwx/lib/state"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 )
@@ -21,14 +20,18 @@ type Difference struct {
 	IsLost    bool     // the manager has nothing there that a repeated push would send, or delete
 	Nodes     []string // the names of the nodes that do not have the tracked version
 	Strays    []string // those of them that do not have the manager's version either
-	Editor    uint64   // the entry of the baseline that has changed the file at some time, or 0
+
+	// IsInherited is true if an entry of the baseline has changed the file under an earlier manager, and this one has not
+	// changed it since. That entry may give each server its own result, so the servers cannot be compared.
+	IsInherited bool
+	Editor      uint64 // that entry
 }
 
 // Comparison is the result of comparing the servers with the tracked versions.
 type Comparison struct {
-	Differences []Difference // sorted by path
-	Members     int          // the number of nodes
-	Compared    []string     // the names of those that have answered
+	Differences []Difference   // sorted by path
+	Compared    []string       // the names of the nodes that have answered
+	Unknown     []cluster.Node // the other members
 
 	own baseline.Files // the manager's versions
 }
@@ -39,18 +42,20 @@ func (s *Set) Compare(ctx context.Context) (*Comparison, error) {
 	if err != nil {
 		return nil, err
 	}
-	edits, err := s.edits(ctx)
-	if err != nil {
-		return nil, err
-	}
 	members, nodes, err := s.comparableNodes(ctx)
 	if err != nil {
 		return nil, err
 	}
+	terms, err := s.server.Store.Terms(ctx)
+	if err != nil {
+		return nil, err
+	}
 	recipes := s.Recipes()
-	answers := AskNodes(ctx, s.server, s.key, nodes, Question{Items: s.nodeQuestion(recipes)})
+	limited, cancel := leaveTime(ctx)
+	defer cancel()
+	answers := AskNodes(limited, s.server, s.key, nodes, Question{Items: s.nodeQuestion(recipes)})
 
-	comparison := &Comparison{Members: members, own: own}
+	comparison := &Comparison{own: own}
 	byPath := map[string]*Difference{}
 	at := func(name string) *Difference {
 		if byPath[name] == nil {
@@ -67,35 +72,51 @@ func (s *Set) Compare(ctx context.Context) (*Comparison, error) {
 		if answer.Error != "" {
 			continue
 		}
-		comparison.Compared = append(comparison.Compared, nodes[i].Name)
+		node := nodes[i]
+		wasManager := slices.ContainsFunc(terms, func(term cluster.Term) bool { return term.Server == node.ID })
+		comparison.Compared = append(comparison.Compared, node.Name)
 		for _, name := range s.differingPaths(answer.Files) {
+			if wasManager && !s.differsOnManager(answer.Files, name, recipes) {
+				continue
+			}
 			difference := at(name)
-			difference.Nodes = append(difference.Nodes, nodes[i].Name)
+			difference.Nodes = append(difference.Nodes, node.Name)
 			if !difference.OnManager || !HasContent(answer.Files, VersionAt(own, name)) {
-				difference.Strays = append(difference.Strays, nodes[i].Name)
+				difference.Strays = append(difference.Strays, node.Name)
 			}
 		}
 	}
+	comparison.Unknown = lists.Filter(members, func(n cluster.Node) bool { return !slices.Contains(comparison.Compared, n.Name) })
 	for _, name := range slices.Sorted(maps.Keys(byPath)) {
-		if !s.repeatsEdit(edits, name) {
-			byPath[name].Editor = edits[name].Seq
-			comparison.Differences = append(comparison.Differences, *byPath[name])
+		comparison.Differences = append(comparison.Differences, *byPath[name])
+	}
+	comparison.Differences, err = s.withoutEdits(ctx, comparison.Differences)
+	return comparison, err
+}
+
+// leaveTime returns a context that ends somewhat before ctx, so that a silent node leaves time to judge the others.
+func leaveTime(ctx context.Context) (context.Context, context.CancelFunc) {
+	deadline, hasDeadline := ctx.Deadline()
+	if !hasDeadline {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(ctx, time.Until(deadline)*3/4)
+}
+
+// ManagerLinks returns the links that the manager has at some of the paths.
+func (c *Comparison) ManagerLinks(paths []string) (links []queue.Item) {
+	for _, name := range paths {
+		if c.own[name].Kind == queue.ItemLink {
+			links = append(links, c.own[name])
 		}
 	}
-	return comparison, nil
+	return links
 }
 
 // ManagerHas reports whether the manager has anything at a tracked path.
 func (c *Comparison) ManagerHas(name string) bool {
 	_, exists := c.own[name]
 	return exists
-}
-
-// repeatsEdit reports whether the manager's file is as an entry of the baseline has left it. A new node repeats that
-// entry, which may give each server a result of its own.
-func (s *Set) repeatsEdit(edits map[string]state.BaselineEdit, name string) bool {
-	edit, isEdited := edits[name]
-	return isEdited && edit.Fingerprint == install.Node{Paths: s.server.Paths}.Fingerprint(name)
 }
 
 // ownQuestion returns the items to ask the manager about. Every directory is a tree, so that new files show up.
@@ -120,17 +141,17 @@ func (s *Set) nodeQuestion(recipes []*Recipe) []queue.Item {
 	return items
 }
 
-// comparableNodes returns the number of members, and those of them that are in touch and past the last push.
-func (s *Set) comparableNodes(ctx context.Context) (int, []cluster.Node, error) {
-	members, err := s.server.Store.Statuses(ctx)
+// comparableNodes returns the members, and those of them that are in touch and past the last push.
+func (s *Set) comparableNodes(ctx context.Context) (members, nodes []cluster.Node, err error) {
+	members, err = s.server.Store.Statuses(ctx)
 	if err != nil {
-		return 0, nil, err
+		return nil, nil, err
 	}
 	last, err := s.server.Store.LastPush(ctx)
 	isComparable := func(n cluster.Node) bool {
 		return n.Settled(max(last, n.Start-1)) && n.QueueState() != cluster.StateUnreachable
 	}
-	return len(members), lists.Filter(members, isComparable), err
+	return members, lists.Filter(members, isComparable), err
 }
 
 // differingPaths returns the paths at which a server has something other than the tracked version.
@@ -141,19 +162,23 @@ func (s *Set) differingPaths(files baseline.Files) (paths []string) {
 		}
 	}
 	for name := range files {
-		if _, isTracked := s.Files[name]; !isTracked && s.OriginOf(name) != 0 {
+		if _, isTracked := s.Files[name]; !isTracked && s.OriginOf(name) != 0 && !isEditorFile(name) {
 			paths = append(paths, name)
 		}
 	}
 	return paths
 }
 
-// differsOnManager reports whether a differing path counts. The manager's mode and owner do not if a push sets them.
+// differsOnManager reports whether a differing path counts. The mode and owner of a present or former manager do not if a
+// push sets them.
 func (s *Set) differsOnManager(own baseline.Files, name string, recipes []*Recipe) bool {
 	if !HasContent(own, VersionAt(s.Files, name)) {
 		return true
 	}
-	setsAttributes := func(r *Recipe) bool { return r.Covers(name) && r.Push.Flag("--mode")+r.Push.Flag("--owner") != "" }
+	setsAttributes := func(r *Recipe) bool {
+		setsMode := r.Push.Flag("--mode") != "" && own[name].Kind == queue.ItemFile
+		return r.Covers(name) && (setsMode || r.Push.Flag("--owner") != "")
+	}
 	return !slices.ContainsFunc(recipes, setsAttributes)
 }
 

@@ -63,19 +63,63 @@ func find(ctx context.Context, server *local.Server, limit time.Duration) ([]con
 	if err != nil {
 		return nil, err
 	}
+	behind, err := set.splitOffMissed(ctx, comparison)
+	if err != nil {
+		return nil, err
+	}
 	list, err := set.managerConditions(ctx, comparison)
-	return append(list, comparison.nodeConditions()...), err
+	return slices.Concat(behind, list, comparison.nodeConditions()), err
+}
+
+// splitOffMissed removes the differences for which the manager may be to blame, because it has missed an entry since
+// their last push and no node has its version. It returns a condition for them.
+func (s *Set) splitOffMissed(ctx context.Context, c *Comparison) ([]condition.Condition, error) {
+	if c.Differences == nil || c.Compared == nil {
+		return nil, nil
+	}
+	missed, err := s.server.Store.Missed(ctx, 0)
+	if err != nil || len(missed) == 0 {
+		return nil, err
+	}
+	last := slices.Max(slices.Collect(maps.Keys(missed)))
+	var paths []string
+	c.Differences = slices.DeleteFunc(c.Differences, func(d Difference) bool {
+		origin := s.OriginOf(d.Path)
+		lacksPush := d.OnManager && missed[origin] && d.Nodes == nil
+		lacksCommand := origin <= last && len(d.Strays) == len(c.Compared)
+		if d.IsInherited || !lacksPush && !lacksCommand {
+			return false
+		}
+		paths = append(paths, d.Path)
+		return true
+	})
+	if paths == nil {
+		return nil, nil
+	}
+	return []condition.Condition{{
+		Kind: condition.KindBaseline, Item: s.server.Identity.Name, State: drifted, Severity: condition.Warning,
+		Detail: fmt.Sprintf("this manager has missed entries up to %d, and its version of %s differs from the nodes'", last, QuoteAll(paths)),
+		Hint:   "to see the differences: iwx-queue push --all --diff\ncopy the right files here, then: iwx-queue push --all",
+	}}, nil
+}
+
+// driftedNodes returns the nodes to report for a difference. If the manager's version is on some nodes, those are right.
+func (c *Comparison) driftedNodes(d Difference) []string {
+	hasManagers := func(node string) bool { return slices.Contains(d.Nodes, node) && !slices.Contains(d.Strays, node) }
+	switch {
+	case d.IsInherited:
+		return nil
+	case d.IsLost || !slices.ContainsFunc(d.Nodes, hasManagers):
+		return d.Strays
+	}
+	return slices.DeleteFunc(slices.Clone(c.Compared), hasManagers)
 }
 
 // nodeConditions returns a condition for each node whose tracked files differ from those of another server.
 func (c *Comparison) nodeConditions() (list []condition.Condition) {
 	byNode := map[string][]string{}
 	for _, difference := range c.Differences {
-		nodes := difference.Strays
-		if len(difference.Nodes) < len(c.Compared) {
-			nodes = difference.Nodes
-		}
-		for _, node := range nodes {
+		for _, node := range c.driftedNodes(difference) {
 			byNode[node] = append(byNode[node], difference.Path)
 		}
 	}
@@ -83,7 +127,7 @@ func (c *Comparison) nodeConditions() (list []condition.Condition) {
 		list = append(list, condition.Condition{
 			Kind: condition.KindBaseline, Item: node, State: drifted, Severity: condition.Warning,
 			Detail: "its version of " + QuoteAll(byNode[node]) + " differs from that of other servers",
-			Hint:   pushAll + "\nif each server needs its own version: iwx-queue untrack PATH",
+			Hint:   pushAll + "\nif each server needs its own version, stop tracking its push: iwx-queue untrack PATH",
 		})
 	}
 	return list
@@ -116,10 +160,7 @@ func (s *Set) managerConditions(ctx context.Context, c *Comparison) ([]condition
 		if lost[path.Dir(difference.Path)] {
 			continue
 		}
-		why, err := s.causeOf(ctx, c, difference, history)
-		if err != nil {
-			return nil, err
-		}
+		why := s.causeOf(c, difference, history)
 		causes = lists.AppendNew(causes, why)
 		paths[why] = append(paths[why], difference.Path)
 	}
@@ -127,34 +168,26 @@ func (s *Set) managerConditions(ctx context.Context, c *Comparison) ([]condition
 }
 
 // causeOf classifies a path at which the manager differs.
-func (s *Set) causeOf(ctx context.Context, c *Comparison, d Difference, history *History) (cause, error) {
+func (s *Set) causeOf(c *Comparison, d Difference, history *History) cause {
 	why := cause{origin: s.OriginOf(d.Path), state: notPushed, isLost: d.IsLost, isSecret: s.Files[d.Path].Secret}
-	allDiffer := c.Members == 0 || len(c.Compared) > 0 && len(d.Nodes) == len(c.Compared)
-	if !allDiffer || !s.Has(d.Path) {
-		why.undone = history.UndoneAs(VersionAt(c.own, d.Path))
-		return why, nil
-	}
-	why.state = outdated
-	if d.Editor == 0 {
-		return why, nil
-	}
-	// The command may give each server its own result, so this server's file says nothing about later changes.
-	terms, err := s.server.Store.Terms(ctx)
-	if err != nil {
-		return why, err
-	}
-	position, err := s.server.Store.PositionAt(ctx, d.Editor)
-	if terms.ManagerIn(position.Epoch) != s.server.Identity.NodeID || d.Editor < s.server.Identity.Start {
+	allDiffer := len(d.Nodes) == len(c.Compared) && (c.Compared != nil || c.Unknown == nil)
+	switch {
+	case d.IsInherited:
 		why.state, why.editor = edited, d.Editor
+	case allDiffer && s.Has(d.Path):
+		why.state = outdated
+	default:
+		why.undone = history.UndoneAs(VersionAt(c.own, d.Path))
 	}
-	return why, err
+	return why
 }
 
 // describe returns the condition for some files. The status page shows no hints for advice, so that has the command in
 // its detail.
 func (why cause) describe(paths []string) condition.Condition {
 	files := QuoteAll(paths)
-	remove := queue.Join(append([]string{"iwx-queue", "push", "--delete"}, paths[:min(len(paths), maxNamed)]...))
+	named := paths[:min(len(paths), maxNamed)]
+	remove := queue.Join(append([]string{"iwx-queue", "push", "--delete"}, named...))
 	c := condition.Condition{Kind: condition.KindBaseline, Item: fmt.Sprintf("entry %d", why.origin), State: why.state, Advice: true}
 	switch {
 	case why.state == outdated:
@@ -168,7 +201,10 @@ func (why cause) describe(paths []string) condition.Condition {
 		}
 	case why.state == edited:
 		c.Detail = fmt.Sprintf("no server has the pushed version of %s, but new nodes also run entry %d; "+
-			"if that is not the only change: iwx-queue push --all", files, why.editor)
+			"if that is not the only change: %s", files, why.editor, queue.Join(append([]string{"iwx-queue", "push"}, named...)))
+	case why.isLost && why.isSecret:
+		c.Detail = fmt.Sprintf("the manager no longer has the secret %s, so new nodes halt; restore it, or delete it on the nodes too: %s",
+			files, remove)
 	case why.isLost:
 		c.Detail = fmt.Sprintf("the manager no longer has %s; restore it, or delete it on the nodes too: %s", files, remove)
 	case why.undone != 0:

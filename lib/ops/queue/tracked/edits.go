@@ -3,8 +3,13 @@ package tracked
 import (
 	"context"
 	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
+	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
@@ -106,4 +111,74 @@ func (s *Set) edits(ctx context.Context) (map[string]state.BaselineEdit, error) 
 		}
 	}
 	return edits, nil
+}
+
+// withoutEdits drops the differences that entries of the baseline have made, and marks those that they may have made.
+func (s *Set) withoutEdits(ctx context.Context, differences []Difference) ([]Difference, error) {
+	if differences == nil {
+		return nil, nil
+	}
+	edits, err := s.edits(ctx)
+	if err != nil {
+		return nil, err
+	}
+	commands, err := s.nodeCommands(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var kept []Difference
+	for _, difference := range differences {
+		name := difference.Path
+		edit, isEdited := edits[name]
+		if isEdited && edit.Fingerprint == (install.Node{Paths: s.server.Paths}).Fingerprint(name) {
+			continue
+		}
+		// A command that is only for the nodes leaves no trace here, so its mention of the file has to do.
+		names := func(command baselineCommand) bool {
+			return command.seq > s.OriginOf(name) && strings.Contains(command.line, name)
+		}
+		if !difference.OnManager && slices.ContainsFunc(commands, names) {
+			continue
+		}
+		if isEdited {
+			difference.Editor = edit.Seq
+			if difference.IsInherited, err = s.isInherited(ctx, name, edit.Seq); err != nil {
+				return nil, err
+			}
+		}
+		kept = append(kept, difference)
+	}
+	return kept, nil
+}
+
+// baselineCommand is a command that new nodes run.
+type baselineCommand struct {
+	seq  uint64
+	line string
+}
+
+// nodeCommands returns the administrator's commands in the baseline that have not run on the manager.
+func (s *Set) nodeCommands(ctx context.Context) (commands []baselineCommand, err error) {
+	ranHere, err := s.server.Store.RanOnManager(ctx)
+	if err != nil {
+		return nil, err
+	}
+	err = s.server.Store.Entries(ctx, state.EntryFilter{Baseline: true, NoPushes: true}, func(r *queue.Record) error {
+		command, err := queue.DecodeCommand(r.Body)
+		if err == nil && cluster.OriginOf(command, ranHere[r.Seq]) == cluster.ForNodes {
+			commands = append(commands, baselineCommand{r.Seq, strings.Join(command.Argv, " ")})
+		}
+		return nil
+	})
+	return commands, err
+}
+
+// isInherited returns Difference.IsInherited for a file that entry seq has changed.
+func (s *Set) isInherited(ctx context.Context, name string, seq uint64) (bool, error) {
+	since, tookOver, err := s.server.Store.TermStart(ctx)
+	if err != nil || seq > since {
+		return false, err
+	}
+	info, err := os.Lstat(filepath.Join(s.server.Root, name))
+	return err != nil || info.ModTime().Before(tookOver), nil
 }

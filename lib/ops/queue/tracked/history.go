@@ -82,13 +82,18 @@ func versionsIn(ctx context.Context, server *local.Server, key queue.DigestKey, 
 	return VersionsOf(key, push.Items), nil
 }
 
-// UndoneAs returns the push that gave the nodes this version of a file or a link and was then undone, or 0.
+// UndoneAs returns the push that gave the nodes this version of a file or a link, or deleted it, and was then undone. It
+// returns 0 if there is none.
 func (h *History) UndoneAs(version queue.Item) uint64 {
-	if version.Kind != queue.ItemFile && version.Kind != queue.ItemLink || HasVersion(h.Last, version) {
+	if version.Kind.IsDir() || HasVersion(h.Last, version) {
 		return 0
 	}
 	for _, push := range h.undone {
-		if HasVersion(push.files, version) {
+		_, isNamed := push.files[version.Path]
+		if !isNamed && !push.files.Closed(version.Path) {
+			continue
+		}
+		if HasVersion(push.files, version) || HasContent(push.files, version) && !HasContent(h.Last, version) {
 			return push.seq
 		}
 	}

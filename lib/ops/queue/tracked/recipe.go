@@ -21,7 +21,7 @@ type Recipe struct {
 func (r *Recipe) Covers(name string) bool { return r.covered.Covers(name) }
 
 // Recipes returns the pushes to repeat, in the order in which they were first pushed. Of several pushes with the same
-// paths, the last one counts. If that has neither a check nor a reload, it keeps those of the one before.
+// paths, the last one counts. If that lacks a check or a reload, it keeps that of the one before.
 func (s *Set) Recipes() []*Recipe {
 	var recipes []*Recipe
 	byPaths := map[string]*Recipe{}
@@ -39,7 +39,7 @@ func (s *Set) Recipes() []*Recipe {
 			continue
 		}
 		later.First = min(later.First, push.First)
-		if !later.Push.HasCommands() {
+		if later.Push.Drops(push.Push) {
 			later.inheritCommands(push.Push)
 		}
 	}
@@ -50,7 +50,10 @@ func (s *Set) Recipes() []*Recipe {
 // inheritCommands takes over the check and the reload of an earlier push, with the flags that say how to run them.
 func (r *Recipe) inheritCommands(earlier *queue.Push) {
 	push := r.Push
-	push.Check, push.Reload, push.IfChanged = earlier.Check, earlier.Reload, earlier.IfChanged
+	push.Check = cmp.Or(push.Check, earlier.Check)
+	if push.Reload == "" {
+		push.Reload, push.IfChanged = earlier.Reload, earlier.IfChanged
+	}
 	push.Flags = slices.Clone(push.Flags)
 	for _, name := range []string{"--rolling", "--timeout"} {
 		if value := earlier.Flag(name); value != "" && push.Flag(name) == "" {

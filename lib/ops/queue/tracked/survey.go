@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -123,6 +124,7 @@ func ask(ctx context.Context, server *local.Server, node *cluster.Node, question
 	if err := gob.NewDecoder(io.LimitReader(conn, maxAnswer)).Decode(&answer); err != nil {
 		return answer, errors.New("it has not answered")
 	}
+	maps.DeleteFunc(answer.Files, func(name string, _ queue.Item) bool { return len(name) >= syscall.PathMax }) // No file has such a name.
 	return answer, nil
 }
 

@@ -19,6 +19,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
+	"iwx/lib/queue/install"
 	"iwx/lib/state"
 	"iwx/lib/sys/host"
 )
@@ -70,6 +71,29 @@ func (s *Set) Has(name string) bool {
 	return found && item.Kind != queue.ItemGone
 }
 
+// LeavesOut reports whether push --all passes over something in a tracked directory: a file that iwx manages, or a new one
+// that belongs to this server or to an editor.
+func (s *Set) LeavesOut(name string) bool {
+	here := install.Node{Paths: s.server.Paths}
+	if s.Has(name) {
+		return here.IsManaged(name)
+	}
+	return isEditorFile(name) || here.IsOwn(name)
+}
+
+// isEditorFile reports whether a path has the name of a swap file or a backup of vim, nano or Emacs.
+func isEditorFile(name string) bool {
+	return slices.ContainsFunc([]string{".*.sw[a-p]", "*~", ".#*", "#*#"}, func(pattern string) bool {
+		matches, _ := path.Match(pattern, path.Base(name)) // The patterns are valid.
+		return matches
+	})
+}
+
+// IsTemporary reports whether a path is in a directory that the system empties by itself.
+func IsTemporary(name string) bool {
+	return host.NewPathSet([]string{"/tmp", "/var/tmp", "/run", "/dev/shm"}).Covers(name)
+}
+
 // Key returns the manager's key for digests.
 func Key(server *local.Server) (queue.DigestKey, error) {
 	logKey, err := pki.Store{Dir: server.PKI}.LogKey()
@@ -106,5 +130,5 @@ func EarlierPaths(ctx context.Context, server *local.Server) ([]string, error) {
 			covered[name] = true
 		}
 	}
-	return slices.DeleteFunc(paths, func(name string) bool { return covered.Covers(name) || isMissing(server, name) }), nil
+	return slices.DeleteFunc(paths, func(name string) bool { return covered.Covers(name) || IsTemporary(name) || isMissing(server, name) }), nil
 }
