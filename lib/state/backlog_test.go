@@ -194,3 +194,34 @@ func TestStandingOfPushes(t *testing.T) {
 	l.expectStandings("/etc", "own applied", "owed missed", "for another missed", "replayed applied", "before it joined missed")
 	l.expectStandings("/usr")
 }
+
+// expectTracked checks the tracked pushes that are in effect for some paths, newest first.
+func (l *namedLog) expectTracked(paths []string, want ...string) {
+	l.t.Helper()
+	var got []string
+	must(l.t, l.store.Tracked(l.t.Context(), paths, func(push state.TrackedPush) error {
+		got = append(got, l.names[push.Seq])
+		return nil
+	}))
+	equal(l.t, "tracked pushes", got, want)
+}
+
+func TestOverwrittenPushesAreNotRead(t *testing.T) {
+	l := newNamedLog(t)
+	l.push("first", forBaseline, "/etc/a")
+	l.push("second", forBaseline, "/etc/a")
+	l.push("both", forBaseline, "/etc/b", "/etc/c")
+	l.push("half", forBaseline, "/etc/b")
+	l.push("untracked", queue.Members(), "/etc/a")
+	l.expectTracked(nil, "half", "both", "second")
+	l.expectTracked([]string{"/etc/c"}, "both")
+	l.expectTracked([]string{"/etc"}, "half", "both", "second")
+	l.expectTracked([]string{"/etc-old"})
+
+	cancel := queue.Void{Seq: 2, Disposition: queue.Cancelled}
+	_, err := l.store.Append(t.Context(), state.Draft{Kind: queue.KindVoid, Targets: forBaseline, Body: cancel.Encode()})
+	must(t, err)
+	l.expectTracked([]string{"/etc/a"}, "first")
+	l.push("all", forBaseline, "/etc/a", "/etc/b", "/etc/c")
+	l.expectTracked(nil, "all")
+}

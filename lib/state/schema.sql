@@ -1,4 +1,4 @@
--- Schema 48, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 49, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -449,6 +449,7 @@ CREATE TABLE push (
     undone_by INTEGER NOT NULL DEFAULT 0
 ) STRICT;
 CREATE INDEX push_overwritten ON push (overwritten_by) WHERE tracked;
+CREATE INDEX push_paths ON push (paths, overwritten_by) WHERE tracked;
 CREATE INDEX push_undone ON push (undone_by) WHERE undone_by <> 0;
 
 CREATE TABLE pushed (

@@ -3,6 +3,7 @@ package state
 import (
 	"context"
 	"database/sql"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -42,7 +43,7 @@ func (t *tx) recordPush(seq uint64, targets queue.Targets, push *queue.Push, que
 		}
 	}
 	if isTracked {
-		err := t.eachTracked(paths, func(earlier TrackedPush) error {
+		err := t.eachOverwritable(push, func(earlier TrackedPush) error {
 			if !slices.Contains(push.Corrects, earlier.Seq) && !baseline.Overwrites(push, earlier.Push) {
 				return nil
 			}
@@ -54,30 +55,52 @@ func (t *tx) recordPush(seq uint64, targets queue.Targets, push *queue.Push, que
 		}
 	}
 	return t.exec(`REPLACE INTO push (seq, paths, queued_at, changes, tracked, first) VALUES (?, ?, ?, ?, ?, ?)`,
-		seq, []byte(strings.Join(paths, "\x00")+"\x00"), millis(queuedAt), !push.Unchanged, isTracked, first)
+		seq, encodePaths(paths), millis(queuedAt), !push.Unchanged, isTracked, first)
+}
+
+// encodePaths returns the column paths of the table push.
+func encodePaths(paths []string) []byte { return []byte(strings.Join(paths, "\x00") + "\x00") }
+
+// eachOverwritable calls each with the tracked pushes that a new one may overwrite. A single file can only overwrite
+// the pushes of that file, which spares a look at all others.
+func (t *tx) eachOverwritable(push *queue.Push, each func(TrackedPush) error) error {
+	paths, named := push.NamedPaths(), push.Named()
+	if len(named) == 1 && named[0].Kind == queue.ItemFile && push.Corrects == nil {
+		return t.eachTrackedWhere(`paths = ?`, []any{encodePaths(paths)}, nil, each)
+	}
+	return t.eachTrackedWhere(`TRUE`, nil, paths, each)
 }
 
 // Tracked calls each with the tracked pushes that are in effect, newest first. Unless paths is nil, it leaves out those
 // that have nothing to do with any of them. One push at a time is in memory.
 func (s *Store) Tracked(ctx context.Context, paths []string, each func(TrackedPush) error) error {
-	return s.view(ctx, func(t *tx) error { return t.eachTracked(paths, each) })
+	return s.view(ctx, func(t *tx) error { return t.eachTrackedWhere(`TRUE`, nil, paths, each) })
 }
 
-func (t *tx) eachTracked(paths []string, each func(TrackedPush) error) error {
+// eachTrackedWhere is Tracked for the rows of the table push that meet an SQL condition.
+func (t *tx) eachTrackedWhere(condition string, args []any, paths []string, each func(TrackedPush) error) error {
 	type row struct {
 		TrackedPush
 		paths []byte
 	}
 	rows, err := all(t, func(r *row) []any { return []any{&r.Seq, &r.First, &r.paths} },
-		`SELECT seq, first, paths FROM push INDEXED BY push_overwritten
-		WHERE tracked AND overwritten_by IN (SELECT 0 UNION ALL `+withdrawnPushes+`)
-		AND seq NOT IN (`+withdrawnPushes+`) ORDER BY seq DESC`)
+		`SELECT seq, first, paths FROM push
+		WHERE tracked AND `+condition+` AND overwritten_by IN (SELECT 0 UNION ALL `+withdrawnPushes+`)
+		AND seq NOT IN (`+withdrawnPushes+`) ORDER BY +seq DESC`, args...) // The plus keeps SQLite from scanning by seq.
 	if err != nil {
 		return err
 	}
+	wanted := host.NewPathSet(paths)
+	above := map[string]bool{}
+	for _, name := range paths {
+		for ; len(name) > 1; name = path.Dir(name) {
+			above[name] = true
+		}
+	}
+	overlaps := func(name string) bool { return above[name] || wanted.Covers(name) }
 	for _, r := range rows {
 		named := strings.Split(strings.TrimSuffix(string(r.paths), "\x00"), "\x00")
-		if paths != nil && !overlap(paths, named) {
+		if paths != nil && !slices.ContainsFunc(named, overlaps) {
 			continue
 		}
 		if r.Push, err = t.pushAt(r.Seq); err != nil {
@@ -91,11 +114,6 @@ func (t *tx) eachTracked(paths []string, each func(TrackedPush) error) error {
 		}
 	}
 	return nil
-}
-
-// overlap reports whether a path of one list is at or below a path of the other.
-func overlap(some, others []string) bool {
-	return slices.ContainsFunc(some, host.NewPathSet(others).Covers) || slices.ContainsFunc(others, host.NewPathSet(some).Covers)
 }
 
 // pushAt returns the push of an entry, or nil if that is erased or another command.
