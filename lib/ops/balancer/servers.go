@@ -82,7 +82,9 @@ func Servers(ctx context.Context, s *local.Server, mounts []converge.MountHealth
 	for i := range nodes {
 		// Until its promotion ends, the manager is also listed as a node, whose stale status must not decide its weight.
 		if n := &nodes[i]; n.Membership == cluster.Member && (n.Name != id.Name || n.Address != id.Address) {
-			add(lb.Server{ID: n.ID, Name: n.Name, Addrs: known.BalancedAt(n.Address), Outdated: outdated(n, lastSite, lacked[n.ID])}, documents[n.ID], n.Status.Profile, n.Status.Mounts, n.Baseline)
+			server := lb.Server{ID: n.ID, Name: n.Name, Addrs: known.BalancedAt(n.Address)}
+			server.Outdated = outdated(n, lastSite, lacked[n.ID])
+			add(server, documents[n.ID], n.Status.Profile, n.Status.Mounts, n.Baseline)
 			added := &list[len(list)-1]
 			added.Older = !known.HasRelay(n.ID)
 			if testsPaths(s, &known.Balancing) {
@@ -149,7 +151,8 @@ func trustsManager(item converge.Item, doc converge.Document) bool {
 // has missed a push during an outage or is retrying a failed entry.
 func outdated(n *cluster.Node, lastSite uint64, lacked state.LackedPush) string {
 	queueState := n.QueueState()
-	isMoving := slices.Contains([]string{cluster.StateCurrent, cluster.StateReplaying, cluster.StateFetching, cluster.StateWaiting}, queueState)
+	moving := []string{cluster.StateCurrent, cluster.StateReplaying, cluster.StateFetching, cluster.StateWaiting}
+	isMoving := slices.Contains(moving, queueState)
 	switch {
 	case !isMoving && !n.Settled(lastSite):
 		return fmt.Sprintf("it is missing the latest site changes: its queue is %s", queueState)

@@ -66,7 +66,9 @@ func FindRepeats(ctx context.Context, server *local.Server) (*Repeats, error) {
 	pushed := map[string]bool{}
 	for _, recipe := range recipes {
 		options := optionsOf(recipe)
-		options.Names = lists.Filter(recipe.Paths, func(name string) bool { return comparison.ManagerHas(name) || options.Delete && !lost.Covers(name) })
+		options.Names = lists.Filter(recipe.Paths, func(name string) bool {
+			return comparison.ManagerHas(name) || options.Delete && !lost.Covers(name)
+		})
 		if options.Names == nil {
 			continue
 		}
@@ -115,7 +117,8 @@ func targetsFirst(root string, recipes []*tracked.Recipe, changed []string, comp
 // errLost returns the error for tracked paths that the manager does not have.
 func errLost(paths []string) error {
 	err := fault.New(fault.Failed, "this server no longer has the tracked %s, so the nodes keep theirs", tracked.QuoteAll(paths))
-	return fault.Hint(err, "restore it here, or delete it on the nodes: iwx-queue push --delete %s", queue.Join(paths[:min(len(paths), 100)]))
+	return fault.Hint(err, "restore it here, or delete it on the nodes: iwx-queue push --delete %s",
+		queue.Join(paths[:min(len(paths), 100)]))
 }
 
 // optionsOf returns the options with which a push was made, except for its names.
@@ -135,7 +138,7 @@ func optionsOf(recipe *tracked.Recipe) Options {
 }
 
 // overridesOf returns the more specific pushes that copy some files of a push in another way, as with --mode 600.
-// Repeating the push must not take that back.
+// Repeating the push must not revert that.
 func overridesOf(outer *tracked.Recipe, recipes []*tracked.Recipe, comparison *tracked.Comparison) (overrides []Options) {
 	for _, inner := range recipes {
 		if inner.Push.CopiesLike(outer.Push) {
@@ -169,6 +172,7 @@ func (d *Draft) checkEmptied() error {
 	if emptied == nil {
 		return nil
 	}
-	err := fault.New(fault.Failed, "this server has nothing in the tracked %s any more, so the nodes keep their files", tracked.QuoteAll(emptied))
+	err := fault.New(fault.Failed, "this server has nothing in the tracked %s any more, so the nodes keep their files",
+		tracked.QuoteAll(emptied))
 	return fault.Hint(err, "restore the files here, or delete them on the nodes: iwx-queue push --delete %s", queue.Join(emptied))
 }

@@ -41,5 +41,8 @@ func isSameItem(a, b queue.Item) bool {
 	if a.Path != b.Path || a.Kind != b.Kind {
 		return false
 	}
-	return a.Kind == queue.ItemParent || a.Mode == b.Mode && a.Owner == b.Owner && a.Group == b.Group && bytes.Equal(a.Content, b.Content)
+	if a.Kind == queue.ItemParent {
+		return true
+	}
+	return a.Mode == b.Mode && a.Owner == b.Owner && a.Group == b.Group && bytes.Equal(a.Content, b.Content)
 }

@@ -75,7 +75,7 @@ func (d *Draft) realPath(name string) string {
 	return inside
 }
 
-// warnOfStoredSecret says so if an earlier push has stored what is a secret now. Nothing can take that back from backups.
+// warnOfStoredSecret says so if an earlier push has stored what is a secret now. Backups may have it too.
 func (d *Draft) warnOfStoredSecret() {
 	for i, item := range d.Push.Items {
 		earlier := d.known[item.Path]

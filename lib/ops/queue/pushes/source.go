@@ -60,7 +60,7 @@ func (d *Draft) checkBehind(ctx context.Context) error {
 	}
 	// A node that has not come this far cannot show what the missed entries have done.
 	nodes := lists.Filter(d.Nodes, func(n cluster.Node) bool { return n.Settled(max(lastMissed, slices.Max(numbers))) })
-	// Nor can one that has joined since, so it is only trusted if no older node is left.
+	// Nor can a node that has joined since, so it is only trusted if no older node is left.
 	isWitness := func(n cluster.Node) bool { return n.Start <= lastMissed }
 	needsWitness := slices.ContainsFunc(d.Nodes, isWitness)
 	versions := d.versionsBelow(doubtful)
@@ -140,7 +140,8 @@ func unknownVersions(node tracked.Answer, pushed baseline.Files, known *tracked.
 
 // checkUndone fails if the push would give the nodes a version again that an undo has taken from them.
 func (d *Draft) checkUndone(ctx context.Context) error {
-	undone := lists.Filter(slices.Concat(d.versions, d.deletions()), func(version queue.Item) bool { return d.history.UndoneAs(version) != 0 })
+	isUndone := func(version queue.Item) bool { return d.history.UndoneAs(version) != 0 }
+	undone := lists.Filter(slices.Concat(d.versions, d.deletions()), isUndone)
 	if undone == nil {
 		return nil
 	}
@@ -150,7 +151,8 @@ func (d *Draft) checkUndone(ctx context.Context) error {
 		return err
 	}
 	nodes := lists.Filter(d.Nodes, func(n cluster.Node) bool { return n.Settled(last) })
-	answers := lists.Filter(d.askNodes(ctx, nodes, tracked.Question{Items: undone}), func(a tracked.Answer) bool { return a.Error == "" })
+	answers := d.askNodes(ctx, nodes, tracked.Question{Items: undone})
+	answers = lists.Filter(answers, func(a tracked.Answer) bool { return a.Error == "" })
 	var paths []string
 	var seq uint64
 	for _, version := range undone {

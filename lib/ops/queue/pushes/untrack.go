@@ -85,7 +85,7 @@ func (u *untracking) check(e *baseline.Entry) error {
 	isPending := func(n cluster.Node) bool { return n.Start <= e.Seq && !n.Settled(e.Seq) }
 	if waiting := lists.Filter(u.nodes, isPending); waiting != nil {
 		err := fault.New(fault.Busy, "nothing was changed, since entry %d is still pending on %s", e.Seq, entries.NameList(waiting))
-		return fault.Hint(err, "wait for it: iwx-queue wait %[1]d\nor take it back first: iwx-queue cancel %[1]d", e.Seq)
+		return fault.Hint(err, "wait for it: iwx-queue wait %[1]d\nor cancel it first: iwx-queue cancel %[1]d", e.Seq)
 	}
 	covered := host.NewPathSet(u.paths)
 	isNeeded := func(item queue.Item) bool {

@@ -33,7 +33,7 @@ func newSecretFetcher(server *local.Server) *secretFetcher {
 }
 
 // fill returns the push of entry seq with the contents of its secrets. The manager keeps no old versions, so the latest
-// push of a secret stands in for one that is gone.
+// push of a secret stands in for a lost version.
 func (f *secretFetcher) fill(ctx context.Context, seq uint64, push *queue.Push) (*queue.Push, error) {
 	filled := *push
 	filled.Items = nil

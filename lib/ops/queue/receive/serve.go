@@ -68,7 +68,7 @@ func storedSecret(ctx context.Context, server *local.Server, key queue.DigestKey
 	}
 	content, err = input.Wait(ctx, func() ([]byte, error) { return install.Node{Paths: server.Paths}.ReadFile(secret.Path) })
 	if err != nil {
-		return nil, false, ctx.Err() // A file that cannot be read is as good as one that has changed.
+		return nil, false, ctx.Err() // An unreadable file counts as changed.
 	}
 	return content, bytes.Equal(key.Of(content), secret.Content), nil
 }

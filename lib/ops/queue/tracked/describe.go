@@ -21,7 +21,8 @@ import (
 const maxNamed = 10
 
 // pushAll is the hint for files that are out of date.
-const pushAll = "to see the differences: iwx-queue push --all --diff\nto give every node the manager's version: iwx-queue push --all"
+const pushAll = "to see the differences: iwx-queue push --all --diff\n" +
+	"to give every node the manager's version: iwx-queue push --all"
 
 // The states of the conditions.
 const (
@@ -98,8 +99,9 @@ func (s *Set) splitOffMissed(ctx context.Context, c *Comparison) ([]condition.Co
 	}
 	return []condition.Condition{{
 		Kind: condition.KindBaseline, Item: s.server.Identity.Name, State: drifted, Severity: condition.Warning,
-		Detail: fmt.Sprintf("this manager has missed entries up to %d, and its version of %s differs from the nodes'", last, QuoteAll(paths)),
-		Hint:   "to see the differences: iwx-queue push --all --diff\ncopy the right files here, then: iwx-queue push --all",
+		Detail: fmt.Sprintf("this manager has missed entries up to %d, and its version of %s differs from the nodes'",
+			last, QuoteAll(paths)),
+		Hint: "to see the differences: iwx-queue push --all --diff\ncopy the right files here, then: iwx-queue push --all",
 	}}, nil
 }
 
@@ -203,15 +205,16 @@ func (why cause) describe(paths []string) condition.Condition {
 		c.Detail = fmt.Sprintf("no server has the pushed version of %s, but new nodes also run entry %d; "+
 			"if that is not the only change: %s", files, why.editor, queue.Join(append([]string{"iwx-queue", "push"}, named...)))
 	case why.isLost && why.isSecret:
-		c.Detail = fmt.Sprintf("the manager no longer has the secret %s, so new nodes halt; restore it, or delete it on the nodes too: %s",
-			files, remove)
+		c.Detail = fmt.Sprintf("the manager no longer has the secret %s, so new nodes halt; "+
+			"restore it, or delete it on the nodes too: %s", files, remove)
 	case why.isLost:
 		c.Detail = fmt.Sprintf("the manager no longer has %s; restore it, or delete it on the nodes too: %s", files, remove)
 	case why.undone != 0:
 		c.Detail = fmt.Sprintf("the manager still has %s as in entry %d, which was undone on the nodes; "+
 			"restore the nodes' version here, which this shows: iwx-queue push --all --diff", files, why.undone)
 	case why.isSecret:
-		c.Detail = fmt.Sprintf("the secret %s has changed on the manager, so new nodes halt until it is pushed: iwx-queue push --all", files)
+		c.Detail = fmt.Sprintf("the secret %s has changed on the manager, so new nodes halt until it is pushed: "+
+			"iwx-queue push --all", files)
 	default:
 		c.Detail = fmt.Sprintf("new nodes would not get %s as on the manager; if they should: iwx-queue push --all", files)
 	}

@@ -44,7 +44,8 @@ func ReadHistory(ctx context.Context, server *local.Server, key queue.DigestKey,
 			if err != nil {
 				return nil, err
 			}
-			h.add(pushed.Seq, slices.DeleteFunc(versions, func(v queue.Item) bool { return settled.Covers(v.Path) }), isForAll, pushed.IsUndone)
+			versions = slices.DeleteFunc(versions, func(v queue.Item) bool { return settled.Covers(v.Path) })
+			h.add(pushed.Seq, versions, isForAll, pushed.IsUndone)
 		}
 		settled[pushed.Path] = isForAll
 		if isForAll && !slices.ContainsFunc(paths, func(name string) bool { return !settled.Covers(name) }) {

@@ -124,7 +124,8 @@ func ask(ctx context.Context, server *local.Server, node *cluster.Node, question
 	if err := gob.NewDecoder(io.LimitReader(conn, maxAnswer)).Decode(&answer); err != nil {
 		return answer, errors.New("it has not answered")
 	}
-	maps.DeleteFunc(answer.Files, func(name string, _ queue.Item) bool { return len(name) >= syscall.PathMax }) // No file has such a name.
+	// A node's paths end up in the status, and no real file has a longer one.
+	maps.DeleteFunc(answer.Files, func(name string, _ queue.Item) bool { return len(name) >= syscall.PathMax })
 	return answer, nil
 }
 

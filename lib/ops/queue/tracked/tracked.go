@@ -130,5 +130,6 @@ func EarlierPaths(ctx context.Context, server *local.Server) ([]string, error) {
 			covered[name] = true
 		}
 	}
-	return slices.DeleteFunc(paths, func(name string) bool { return covered.Covers(name) || IsTemporary(name) || isMissing(server, name) }), nil
+	isNotNeeded := func(name string) bool { return covered.Covers(name) || IsTemporary(name) || isMissing(server, name) }
+	return slices.DeleteFunc(paths, isNotNeeded), nil
 }
