@@ -16,6 +16,7 @@ import (
 	"iwx/lib/queue/install"
 	"iwx/lib/state"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/wait"
 )
 
 // A new node runs the commands of the baseline too, and the reloads of its pushes. So a file that one of them has changed
@@ -180,5 +181,5 @@ func (s *Set) isInherited(ctx context.Context, name string, seq uint64) (bool, e
 		return false, err
 	}
 	info, err := os.Lstat(filepath.Join(s.server.Root, name))
-	return err != nil || info.ModTime().Before(tookOver), nil
+	return err != nil || wait.Between(info.ModTime(), tookOver, s.server.Now()) > 0, nil
 }
