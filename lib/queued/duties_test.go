@@ -39,10 +39,11 @@ func TestEveryDutyMayFail(t *testing.T) {
 		shared := openDaemon(t, role)
 		for _, member := range shared.duties {
 			unused = slices.DeleteFunc(unused, func(name string) bool { return name == member.Name })
+			// A node that cannot delay its shutdown has nothing to report: it leaves the pools when its checks fail.
+			if untried()[member.Name] != "" || role == cluster.RoleNode && member.Name == "shutdown guard" {
+				continue
+			}
 			t.Run(string(role)+" "+member.Name, func(t *testing.T) {
-				if reason := untried()[member.Name]; reason != "" {
-					t.Skip(reason)
-				}
 				if trial := trials()[member.Name]; trial != nil {
 					trial(t, openDaemon(t, role), member.Name)
 					return
@@ -250,9 +251,6 @@ func (d *testDaemon) startAndAwait(t *testing.T, name, kind string, find func() 
 }
 
 func failShutdownGuard(t *testing.T, d *testDaemon, name string) {
-	if !d.IsManager() {
-		t.Skip("a node that cannot delay its shutdown leaves the pools when its checks fail")
-	}
 	writeFile(t, d.Paths.Config, "[standby]\non_shutdown = \"switchover\"\n") // That needs systemd.
 	must(t, d.reload(t.Context()))
 	showsInStatus(condition.KindReboot)(t, d, name)
