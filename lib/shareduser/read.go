@@ -57,16 +57,16 @@ func (f *Files) Damage(change Record) string {
 	_, hasID := number(fields, 2)
 	_, hasGID := number(fields, 3)
 	switch {
-	case f.passwd.get("root") == nil && change.Deleted && !change.Kept:
-		return f.passwd.path + " lacks root"
-	case f.group.get("root") == nil:
-		return f.group.path + " lacks root"
+	case f.passwd.lacksRoot() != "" && change.Deleted && !change.Kept:
+		return f.passwd.lacksRoot()
+	case f.group.lacksRoot() != "":
+		return f.group.lacksRoot()
 	case fields == nil:
 		return ""
 	case !hasID, change.Kind == User && (len(fields) != 7 || !hasGID):
 		return fmt.Sprintf("the line of %s in %s is malformed", change.Name, t.path)
-	case change.Kind == User && fields[1] == "x" && f.shadow.get(change.Name) == nil && f.shadow.get("root") == nil:
-		return f.shadow.path + " lacks root"
+	case change.Kind == User && fields[1] == "x" && f.shadow.get(change.Name) == nil:
+		return f.shadow.lacksRoot()
 	}
 	return ""
 }

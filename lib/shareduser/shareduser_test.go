@@ -173,6 +173,10 @@ func TestFollow(t *testing.T) {
 			manager: withCarl(), isInstalled: true, isDeleted: true, want: accounts{group: "sudo:x:27:\n"},
 			node: accounts{"karl:x:1500:1500::/srv/carl:/bin/sh\n", "karl:hash:1::::::\n", "carl:x:1500:\nsudo:x:27:karl\n"},
 		},
+		"a second line does not outlive the deletion": {
+			manager: withCarl(), isInstalled: true, isDeleted: true,
+			node: accounts{carl + carl, "carl:hash:1::::::\ncarl:old:1::::::\n", "carl:x:1500:\n"},
+		},
 		"rights are taken away despite a conflict": {
 			manager: accounts{carl, "carl:!hash:1::::::\n", "carl:x:1500:\n"}, isInstalled: true,
 			node:    accounts{"carl:x:1400:1500::/srv/carl:/bin/bash\nann:x:1500:100::/a:/bin/sh\n", "carl:hash:1::::::\n", "carl:x:1500:\nsudo:x:27:carl\n"},
@@ -230,7 +234,7 @@ func TestDamage(t *testing.T) {
 	}
 	for file, emptied := range map[string]accounts{"shadow": {carl, "", "root:x:0:\n"}, "group": {carl, "carl:hash:1::::::\n", ""}} {
 		got := open(t, t.TempDir(), emptied).Damage(Record{Kind: User, Name: "carl"})
-		if !strings.HasSuffix(got, file+" lacks root") {
+		if !strings.HasSuffix(got, file+" has no line for root") {
 			t.Errorf("with an empty %s: %q", file, got)
 		}
 	}

@@ -18,8 +18,9 @@ const fewLookups = 30
 // table is one of the files. The lines that are not changed keep their bytes.
 type table struct {
 	path              string
-	lines             []string       // a deleted one is empty
-	index             map[string]int // see indexed
+	lines             []string         // a deleted one is empty
+	index             map[string]int   // see indexed
+	duplicates        map[string][]int // the further lines of a name, once there is an index
 	lookups           int
 	oldLines, oldSize int // as it was read
 	exists            bool
@@ -52,8 +53,12 @@ func (t *table) indexed() map[string]int {
 		return t.index
 	}
 	t.index = make(map[string]int, len(t.lines))
-	for i, line := range slices.Backward(t.lines) {
-		if name := nameIn(line); name != "" {
+	t.duplicates = map[string][]int{}
+	for i, line := range t.lines {
+		name := nameIn(line)
+		if _, isDuplicate := t.index[name]; isDuplicate {
+			t.duplicates[name] = append(t.duplicates[name], i)
+		} else if name != "" {
 			t.index[name] = i
 		}
 	}
@@ -91,11 +96,28 @@ func (t *table) set(fields ...string) {
 	t.lines[i] = line
 }
 
+// remove deletes an account. A second line with its name goes too, since that one would take its place.
 func (t *table) remove(name string) {
-	if i, found := t.find(name); found {
-		t.lines[i], t.isChanged = "", true
-		delete(t.index, name)
+	i, found := t.indexed()[name]
+	if !found {
+		return
 	}
+	for _, line := range append(t.duplicates[name], i) {
+		t.lines[line] = ""
+	}
+	t.isChanged = true
+	delete(t.index, name)
+}
+
+// lacksRoot says why the file cannot be complete, or returns "".
+func (t *table) lacksRoot() string {
+	if !t.exists {
+		return t.path + " is missing"
+	}
+	if t.get("root") == nil {
+		return t.path + " has no line for root"
+	}
+	return ""
 }
 
 // namesBy returns the names that have each number in a field.

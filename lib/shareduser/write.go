@@ -132,12 +132,29 @@ func (w *Writer) deleteGroup(row *Row) string {
 	return ""
 }
 
-// isLocalPrimary reports whether a group is the primary one of a user that does not follow the manager.
-func (w *Writer) isLocalPrimary(gid uint32) bool {
+// usersWithPrimary returns the users that had a primary GID before the groups were written.
+func (w *Writer) usersWithPrimary(gid uint32) []string {
 	if w.primaries == nil {
 		w.primaries = w.Files.passwd.namesBy(3)
 	}
-	return slices.ContainsFunc(w.primaries[gid], func(name string) bool { return !w.isShared(User, name) })
+	return w.primaries[gid]
+}
+
+// movePrimaryMembers keeps this server's own users in a group whose GID changes, as groupmod(8) does.
+func (w *Writer) movePrimaryMembers(from, to uint32) {
+	for _, name := range w.usersWithPrimary(from) {
+		if w.isShared(User, name) {
+			continue
+		}
+		fields := w.Files.passwd.get(name)
+		fields[3] = fmt.Sprint(to)
+		w.Files.passwd.set(fields...)
+	}
+}
+
+// isLocalPrimary reports whether a group is the primary one of a user that does not follow the manager.
+func (w *Writer) isLocalPrimary(gid uint32) bool {
+	return slices.ContainsFunc(w.usersWithPrimary(gid), func(name string) bool { return !w.isShared(User, name) })
 }
 
 // ownersOf returns the accounts that have an ID now.
@@ -190,6 +207,9 @@ func (w *Writer) writeGroup(row *Row) string {
 		}
 	}
 	list := strings.Join(members, ",")
+	if former, exists := number(fields, 2); exists && former != gid {
+		w.movePrimaryMembers(former, gid)
+	}
 	w.Files.group.set(row.Name, "x", fmt.Sprint(gid), list)
 	if old := w.Files.gshadow.get(row.Name); len(old) == 4 {
 		w.Files.gshadow.set(row.Name, old[1], old[2], list)
