@@ -38,7 +38,7 @@ func Serve(root string) channel.Service {
 	})
 }
 
-// review compares the manager's accounts, even if they do not follow yet. The caller holds the lock.
+// review compares the manager's accounts, even if they do not follow yet.
 func (p *Publisher) review(ctx context.Context) (*comparison, error) {
 	before, err := p.Server.Store.UserReview(ctx)
 	if err != nil {
@@ -48,6 +48,18 @@ func (p *Publisher) review(ctx context.Context) (*comparison, error) {
 		before.Scope = currentScope(p.Server)
 	}
 	return p.compare(ctx, before, false)
+}
+
+// reviewIntact is like review, but fails if the account files are damaged.
+func (p *Publisher) reviewIntact(ctx context.Context) (*comparison, error) {
+	found, err := p.review(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if found.damaged != nil {
+		return nil, fault.Hint(fault.New(fault.Failed, "cannot push the users: %s", found.review.Damage[0]), "pwck")
+	}
+	return found, nil
 }
 
 // describe prints a line for each change.
@@ -70,7 +82,7 @@ func (p *Publisher) describe(changes []shareduser.Record) error {
 // changes, and asks before it queues them.
 func Push(ctx context.Context, server *local.Server, dryRun, yes bool) error {
 	p := &Publisher{Server: server}
-	shown, err := p.review(ctx)
+	shown, err := p.reviewIntact(ctx)
 	if err != nil {
 		return err
 	}
@@ -85,12 +97,9 @@ func Push(ctx context.Context, server *local.Server, dryRun, yes bool) error {
 		return err
 	}
 	defer held.Close()
-	found, err := p.review(ctx)
+	found, err := p.reviewIntact(ctx)
 	if err != nil {
 		return err
-	}
-	if found.damaged != nil {
-		return fault.Hint(fault.New(fault.Failed, "nothing was queued, since %s", found.review.Damage[0]), "pwck")
 	}
 	review := found.review
 	review.Held = slices.DeleteFunc(review.Held, func(key string) bool { return slices.Contains(review.Unconfirmed, key) })

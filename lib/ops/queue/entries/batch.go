@@ -2,6 +2,7 @@ package entries
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -9,7 +10,9 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/users"
 	"iwx/lib/queue"
+	"iwx/lib/shareduser"
 	"iwx/lib/state"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
 
@@ -60,7 +63,9 @@ func (b *Batch) Add(command *queue.Command) error {
 
 // Queue appends the entries to the log in one transaction, wakes the daemon, and says what it has queued.
 func (b *Batch) Queue(ctx context.Context) error {
-	_ = users.Publish(ctx, b.Server) // The entries may need a new user. The daemon reports a failure.
+	if err := b.queueUsersFirst(ctx); err != nil {
+		return err
+	}
 	appendRecords := b.Append
 	if appendRecords == nil {
 		appendRecords = b.Server.Store.Append
@@ -77,6 +82,20 @@ func (b *Batch) Queue(ctx context.Context) error {
 	}
 	b.Server.Poke()
 	b.announce(ctx, "queued as "+b.Numbers())
+	return nil
+}
+
+// queueUsersFirst queues the latest changes of users, since the entries may need them. It refuses only while the accounts
+// are locked. Any other failure, such as a node that is too old, may take a queued command to repair.
+func (b *Batch) queueUsersFirst(ctx context.Context) error {
+	err := users.Publish(ctx, b.Server)
+	if errors.Is(err, shareduser.ErrLocked) {
+		return fault.Hint(fault.New(fault.Failed, "nothing was queued, since changed users must go first: %w", err),
+			"try again when that program has finished")
+	}
+	if err != nil {
+		b.Server.Warnf("the nodes will lack the latest changes of users: %s", fault.Message(err))
+	}
 	return nil
 }
 

@@ -11,7 +11,6 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/local/held"
-	"iwx/lib/ops/users"
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -33,7 +32,9 @@ func (b *Batch) RunHereFirst(ctx context.Context, command *queue.Command,
 	if err != nil {
 		return 0, err
 	}
-	_ = users.Publish(ctx, server) // The command may need a new user. The daemon reports a failure.
+	if err := b.queueUsersFirst(ctx); err != nil {
+		return 0, err
+	}
 	id, err := server.Store.Hold(ctx, state.Held{Targets: b.Targets, Body: body, PID: os.Getpid(), Boot: held.ProcessKey(os.Getpid()), At: server.Now()})
 	if err != nil {
 		return 0, fault.WithCode(err, fault.Internal)
