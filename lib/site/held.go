@@ -1,9 +1,19 @@
 package site
 
-import "slices"
+import (
+	"path/filepath"
+	"slices"
+)
 
 // The cron jobs, workers and database events of an imported site wait for the administrator, because the old server still
 // runs them.
+
+// ImportsFile returns the file that has a line for each completed import of the site's user, and LiveLine once its jobs
+// have been started. It belongs to root, and is deleted, mirrored and restored together with the user's files.
+func (s *Site) ImportsFile(root string) string { return filepath.Join("/", root, s.Dir, ".imported") }
+
+// LiveLine says that an imported account has gone live, so a newer archive from the old server is out of date.
+const LiveLine = "live\n"
 
 // An Event is a scheduled event in a database.
 type Event struct {

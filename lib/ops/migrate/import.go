@@ -35,7 +35,7 @@ type Options struct {
 	accounts.Options
 	User   string // the name of the user here; "" for the one in the archive
 	NoMail bool   // leave out mail domains and mailboxes
-	Again  bool   // import an archive even if it was imported before, or refresh an earlier copy
+	Again  bool   // import an archive even if it was imported before or its account is live, or refresh an earlier copy
 }
 
 // Importer imports accounts, one after another. Call Finish after the last.
@@ -232,6 +232,9 @@ func (r *run) plan(x *accounts.Executor) error {
 	if r.NoMail && len(r.MailDomains) > 0 {
 		r.Skip("%s and %s are left out because of --no-mail", human.Count(len(r.MailDomains), "mail domain", "mail domains"), human.Count(len(r.Addresses), "address", "addresses"))
 		r.MailDomains, r.Addresses = nil, nil
+	}
+	if err == nil && r.op == reconcile.Import {
+		err = r.checkNotLive(a.Before)
 	}
 	if err == nil && r.op == reconcile.Import {
 		err = r.relocate(user, a.Before)

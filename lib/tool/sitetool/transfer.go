@@ -131,7 +131,7 @@ type archiveFlags struct {
 	User    string   `placeholder:"NAME" help:"With --archive, give the account's user this name."`
 	Share   []string `sep:"none" placeholder:"DOMAIN" help:"With --archive, allow an overlap with this name of another site, zone or mail domain; *.DOMAIN allows only names below it. May be repeated."`
 	NoMail  bool     `help:"With --archive, leave out mail domains and mailboxes."`
-	Again   bool     `help:"With --archive, import an archive that was already imported, replacing the live files and databases."`
+	Again   bool     `help:"With --archive, replace files and databases even if the archive was already imported or the account is live."`
 }
 
 // importedItem is a row of the plan of an import.

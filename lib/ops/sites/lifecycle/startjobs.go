@@ -3,6 +3,7 @@ package lifecycle
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"iwx/lib/database"
 	"iwx/lib/local"
@@ -12,11 +13,12 @@ import (
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/state"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/lists"
 )
 
-// StartJobs starts the cron jobs, workers and database events that an import has held back in an account. Repeating it
-// is safe.
+// StartJobs starts the cron jobs, workers and database events that an import has held back in an account, and marks
+// it as live. Repeating it is safe.
 func StartJobs(ctx context.Context, server *local.Server, user string, w await.Flags) error {
 	editor, a, err := lockAccount(ctx, server, user, false)
 	if err != nil {
@@ -24,8 +26,11 @@ func StartJobs(ctx context.Context, server *local.Server, user string, w await.F
 	}
 	defer editor.Unlock()
 	present := state.PresentSites(a.Rows)
+	if err := markLive(server, present); err != nil {
+		return err
+	}
 	if !slices.ContainsFunc(present, (*site.Site).HasHeldJobs) {
-		server.Notef("account %s has no jobs that are waiting; nothing changed", user)
+		server.Notef("account %s has no jobs that are waiting", user)
 		return cascade.Unchanged(ctx, editor, w, site.Domains(present)...)
 	}
 	if err := startEvents(ctx, server, present); err != nil {
@@ -47,6 +52,22 @@ func StartJobs(ctx context.Context, server *local.Server, user string, w await.F
 		return err
 	}
 	return cascade.Await(ctx, editor, seq, w)
+}
+
+// markLive keeps later imports from replacing the data of the account with these sites, if it was imported.
+func markLive(server *local.Server, present []*site.Site) error {
+	if len(present) == 0 {
+		return nil
+	}
+	file := present[0].ImportsFile(server.Root)
+	text, err := atomicfile.ReadText(file)
+	if err != nil {
+		return err
+	}
+	if text == "" || strings.Contains(text, site.LiveLine) {
+		return nil
+	}
+	return atomicfile.Write(file, []byte(text+site.LiveLine), 0o600)
 }
 
 // startEvents enables the held events of an account with these sites. It records them as paused by a suspension, so
