@@ -2,7 +2,6 @@ package sitetool
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"iwx/lib/cli"
@@ -18,7 +17,7 @@ import (
 type programSetVerb struct {
 	programArgs
 	Web         bool           `help:"Send the site's requests to this program, which listens on the port in the variable PORT."`
-	Dir         string         `placeholder:"DIR" help:"Working directory, relative to the site's directory (default: the document root)."`
+	Dir         string         `placeholder:"DIR" help:"Working directory, relative to the site's directory, or none for the document root, which is the default."`
 	EnvFile     string         `placeholder:"FILE" help:"File with variables, relative to the site's directory, or none."`
 	Static      []string       `placeholder:"[PATH=]DIR" sep:"none" help:"Directory that the web server serves itself at the URL path PATH, or none (repeatable)."`
 	Copies      *int           `placeholder:"N" help:"Number of copies of a worker in the whole cluster (default: 1)."`
@@ -67,17 +66,17 @@ func (v *programSetVerb) put(c *cli.Context, s *site.Site) error {
 	}
 	if err != nil {
 		i = len(s.Programs)
-		s.Programs = append(s.Programs, site.Program{Name: v.Name})
+		s.Programs = append(s.Programs, site.Program{Name: v.Name, Copies: 1, StopTimeout: int(time.Minute / time.Second)})
 	}
 	p := &s.Programs[i]
 	if v.Command != nil {
 		if p.Web && !v.Web {
 			return fault.Hint(fault.New(fault.Usage, "%s is the web application of %s", v.Name, s.Domain), "add --web, or give the worker another name")
 		}
-		v.replaceCommand(c, p)
+		p.Command = v.Command
 	}
 	if v.Web && !p.Web { // It replaces a redirect and a proxy, as they replace each other.
-		p.Web, p.Stopped = true, false
+		p.Web, p.Stopped, p.Copies = true, false, 1
 		s.Redirect, s.Proxy = "", ""
 	}
 	v.applyFlags(s, p)
@@ -87,28 +86,11 @@ func (v *programSetVerb) put(c *cli.Context, s *site.Site) error {
 	return nil
 }
 
-// replaceCommand sets the command. Scripts rely on that to reset --dir, --copies and --stop-timeout, so it names those
-// that lose their value.
-func (v *programSetVerb) replaceCommand(c *cli.Context, p *site.Program) {
-	var reset []string
-	if v.Dir == "" && p.Directory != "" {
-		reset = append(reset, "--dir")
-	}
-	if v.Copies == nil && p.Copies > 1 {
-		reset = append(reset, "--copies")
-	}
-	if v.StopTimeout == nil && p.Grace() != time.Minute {
-		reset = append(reset, "--stop-timeout")
-	}
-	if reset != nil {
-		c.Notef("a command resets %s to the default; to keep a value, give its flag too", strings.Join(reset, ", "))
-	}
-	p.Command, p.Directory, p.Copies, p.StopTimeout = v.Command, "", 1, int(time.Minute/time.Second)
-}
-
 // applyFlags changes the settings whose flags are given.
 func (v *programSetVerb) applyFlags(s *site.Site, p *site.Program) {
-	if v.Dir != "" {
+	if v.Dir == "none" {
+		p.Directory = ""
+	} else if v.Dir != "" {
 		p.Directory = s.Relative(v.Dir)
 	}
 	if v.Copies != nil {
