@@ -28,9 +28,9 @@ import (
 //	server  a Testimony
 //
 // After the request Tell, the client sends two more in the same way: a length, and a Health in JSON. After any other
-// request, the server sends one more, Testimony.Unwritten; earlier versions close the connection instead.
+// request, the server sends one more, Testimony.Unwritten.
 
-// shortTestimony is the part of a Testimony that all versions exchange.
+// shortTestimony is the part of a Testimony that answers every request.
 type shortTestimony struct {
 	Answers       bool
 	Silence, Away time.Duration
@@ -44,12 +44,12 @@ const (
 	Ask          Request = iota
 	Leave                // the manager shuts down
 	Back                 // it has started
-	DatabaseDown         // its MariaDB is not running; earlier versions ignore this and the next
+	DatabaseDown         // its MariaDB is not running
 	DatabaseUp
-	Boot    // the manager has booted, and asks whether it may serve; earlier versions ignore this and the next two
+	Boot    // the manager has booted, and asks whether it may serve
 	Begin   // the standby is about to fence the manager
 	Abandon // the standby is not taking over
-	Tell    // the manager reports its Health; earlier versions ignore this
+	Tell    // the manager reports its Health
 )
 
 // denied is the Testimony.Away that stands for ErrDenied, since the size of the message is fixed.
@@ -275,7 +275,7 @@ func (s *Spec) Call(ctx context.Context, to Role, r Request, more ...[]byte) (*T
 		_, err = binary.Decode(message, binary.BigEndian, t)
 	}
 	for _, message := range more {
-		_ = e.send(message) // An earlier version has closed the connection.
+		_ = e.send(message) // A report that is lost is repeated, and the testimony holds without it.
 	}
 	if err != nil || t.Away == denied {
 		return nil, cmp.Or(err, ErrDenied)
@@ -284,7 +284,7 @@ func (s *Spec) Call(ctx context.Context, to Role, r Request, more ...[]byte) (*T
 	if r == Tell {
 		return view, nil
 	}
-	if message, err := e.receive(8); err == nil { // An earlier version has closed the connection.
+	if message, err := e.receive(8); err == nil { // The rest of the testimony holds without it.
 		view.Unwritten = time.Duration(binary.BigEndian.Uint64(message))
 	}
 	return view, nil

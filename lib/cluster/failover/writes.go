@@ -23,7 +23,7 @@ const (
 
 // Writes is the part of the manager's report that describes its test writes.
 type Writes struct {
-	// Regular promises further reports. A daemon that stops on purpose withdraws it, and earlier versions never set it.
+	// Regular promises further reports. A daemon that stops on purpose withdraws it.
 	Regular bool `json:"regular,omitempty"`
 
 	Failure string `json:"failure,omitempty"` // the test write that fails or hangs; "" if all have passed

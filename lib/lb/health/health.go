@@ -137,7 +137,7 @@ type Pulse struct {
 	Broken map[string]string `json:"broken,omitempty"`
 
 	// Drained has the number of open connections of each drained service, once an external balancer has had time to
-	// notice the drain. It is nil without such a balancer, and from version 0.1.
+	// notice the drain. It is nil without such a balancer.
 	Drained map[string]int `json:"drained,omitzero"`
 	Unasked []string       `json:"unasked,omitempty"` // those of them for which no balancer checks the health endpoint
 

@@ -2,13 +2,11 @@ package mailserver
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -54,11 +52,11 @@ func Read(ctx context.Context, root string, node bool, r weblog.Request, now tim
 		}
 		return page(list, r, func(w Waiting) time.Time { return w.Since })
 	}
-	if r.Search != nil && !node {
+	if r.Search == nil || !node {
 		return &weblog.Page{}, nil
 	}
 	// All pages are of the same part of the log, so that a record keeps its number.
-	q := Query{Node: node, Since: now.AddDate(0, 0, -LogDays), Now: now, Search: (*Search)(cmp.Or(r.Search, &weblog.MailSearch{Name: r.Address}))}
+	q := Query{Node: node, Since: now.AddDate(0, 0, -LogDays), Now: now, Search: (*Search)(r.Search)}
 	if begin, after, found := strings.Cut(r.After, " "); found {
 		seconds, err := strconv.ParseInt(begin, 10, 64)
 		if err != nil {
@@ -69,9 +67,6 @@ func Read(ctx context.Context, root string, node bool, r weblog.Request, now tim
 	list, err := Log(ctx, root, q)
 	if err != nil {
 		return nil, err
-	}
-	if r.Search == nil { // A manager of an earlier version would show them.
-		list = slices.DeleteFunc(list, func(d Delivery) bool { return d.State == Passed })
 	}
 	p, err := page(list, r, func(d Delivery) time.Time { return d.At })
 	if err == nil {
@@ -124,7 +119,7 @@ type Delivery struct {
 	Final     string `json:"final,omitempty"`     // the address that the aliases have led to so far
 	Via       string `json:"via,omitempty"`       // the address that forwards it to the outside
 
-	Submitted time.Time `json:"submitted,omitzero"` // Servers of an earlier version leave it out.
+	Submitted time.Time `json:"submitted,omitzero"`
 
 	order     int  // of its first line in the log
 	forwarded bool // by an alias, an account or its filter

@@ -23,7 +23,7 @@ type Waiting struct {
 	Held   bool      `json:"held,omitempty"`   // it is not tried until it is released
 	Owner  string    `json:"owner,omitempty"`  // see Origin
 
-	// These come from the Received line that names the owner. Servers of an earlier version leave them out.
+	// These come from the Received line that names the owner.
 	Submitted time.Time `json:"submitted,omitzero"`
 	Receipt   string    `json:"receipt,omitempty"` // see Permit
 

@@ -109,7 +109,7 @@ type run struct {
 }
 
 // claim writes the current minute to the job's file, and locks it unless the job may overlap. It returns false if the
-// job must not start. Version 0.1 uses the file in the same way, so the two exclude each other.
+// job must not start.
 func (r *run) claim(f *os.File, result *Result) (bool, error) {
 	var err error
 	if os.Getenv(OverlapVar) != "yes" { // flock(2) would not exclude jobs on the server that exports the home.

@@ -48,13 +48,13 @@ type Request struct {
 
 	withComparisons bool // Errors also selects what the manager's own requests have caused
 
-	// Since hides the web servers' earlier lines. The manager applies it, so that it holds for older nodes too.
+	// Since hides the web servers' earlier lines. The manager applies it.
 	Since time.Time `json:"-"`
 
 	// Lines of mail servers instead, see mailserver.Read.
 	Mail    string      `json:"mail,omitempty"`
 	Address string      `json:"address,omitempty"`
-	Search  *MailSearch `json:"search,omitempty"` // replaces Address for the mail log; earlier versions ignore it
+	Search  *MailSearch `json:"search,omitempty"` // replaces Address for the mail log
 	Whole   bool        `json:"-"`                // in one page
 
 	// Usage asks for one line with the unit.Usage of the busiest sites instead, in JSON.

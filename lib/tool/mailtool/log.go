@@ -74,7 +74,6 @@ func (v *logVerb) deliveries(c *cli.Context, m *mailboxes) (list []messageTrace[
 		name, err = site.ParseDomain(domain)
 	} else if v.Address != "" {
 		name, err = mail.Parse(v.Address)
-		request.Address = name
 	}
 	if err != nil {
 		return nil, nil, err
