@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
@@ -155,7 +156,7 @@ func (z *Zone) reviewMail(cluster *Defaults, d MailDomain, served []Set) (found 
 		case kind == spf && !d.Copied && len(cluster.givenUpTerms(has[0])) > 0: // reviewSenders reports that.
 		case kind == spf && len(cluster.missingTerms(has[0])) > 0:
 			detail := fmt.Sprintf("the SPF record of %s may not allow this cluster: add %s to it", name, strings.Join(cluster.missingTerms(has[0]), " "))
-			replace := fmt.Sprintf("iwx-dns delete %s %s TXT %s", z.Name, want.Name, quoteText(has[0]))
+			replace := fmt.Sprintf("iwx-dns delete %s %s TXT %s", z.Name, want.Name, queue.Quote(has[0]))
 			if d.Copied {
 				replace = add + " && " + replace
 			}
@@ -186,7 +187,7 @@ func (z *Zone) reviewSenders(cluster *Defaults) (found []Finding) {
 
 			name := z.Absolute(set.Name)
 			detail := fmt.Sprintf("the SPF record of %s has %s, which the cluster has given up", name, strings.Join(former, " "))
-			hint := fmt.Sprintf("iwx-dns edit %s %s TXT %s", z.Name, quoteName(set.Name), quoteText(corrected))
+			hint := fmt.Sprintf("iwx-dns edit %s %s TXT %s", z.Name, quoteName(set.Name), queue.Quote(corrected))
 			found = append(found, Finding{StaleMail, name, detail, hint})
 		}
 	}
@@ -200,9 +201,6 @@ func (d *Defaults) givenUpTerms(data string) []string {
 		return isGivenUp[strings.ToLower(strings.TrimPrefix(term, "+"))]
 	})
 }
-
-// quoteText protects the data of a TXT record from the shell.
-func quoteText(data string) string { return "'" + strings.ReplaceAll(data, "'", `'\''`) + "'" }
 
 // Target returns the host that the data of an MX or NS record name, without the final dot.
 func Target(data string) string {
