@@ -133,7 +133,7 @@ type Storage struct {
 	CephKey     string `toml:"ceph_key" scope:"cluster" default:"" rule:"path" doc:"File with the keyring with which the manager and the standby mount CephFS."`
 	CephNodeKey string `toml:"ceph_node_key" scope:"cluster" default:"" rule:"path" doc:"File with the keyring with which the other nodes mount CephFS. It must have root_squash."`
 
-	Delegations bool `toml:"delegations" scope:"cluster" default:"false" doc:"Let nodes cache files under NFS delegations, which makes pages faster. Sessions and flock() stay correct, but SQLite and other users of record locks can lose writes."`
+	Delegations bool `toml:"delegations" scope:"cluster" default:"false" doc:"Let nodes cache files under NFS delegations, which makes pages faster. Sessions and flock() in a site's PHP stay correct, but SQLite and other users of record locks can lose writes."`
 
 	Shares []Share `toml:"share" doc:"A directory that all servers share. Repeat the table for each share. The default is one share, /srv/iwx."`
 }
