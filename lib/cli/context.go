@@ -79,7 +79,7 @@ func (c *Context) ReadInput(name string, limit int) (text []byte, source string,
 		err = fault.New(fault.Usage, "%s: %w: over %d bytes", source, input.ErrTooLong, limit)
 	case bytes.IndexByte(text, 0) >= 0:
 		err = fault.New(fault.Usage, "%s: not a text file", source)
-	case bytes.IndexByte(text, '\r') >= 0 && bytes.IndexByte(text, '\n') < 0:
+	case input.HasStrayCR(text):
 		err = fault.New(fault.Usage, "%s: its lines end with CR instead of LF or CRLF", source)
 		return nil, source, fault.Hint(err, `convert it: tr '\r' '\n'`)
 	default:

@@ -32,7 +32,11 @@ func Exports(name string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("variables file %s: %w", name, err)
 	}
-	variables, err := parseVariables(string(input.Text(data)))
+	text := input.Text(data)
+	if input.HasStrayCR(text) {
+		return "", fmt.Errorf("variables file %s: its lines end with CR instead of LF or CRLF", name)
+	}
+	variables, err := parseVariables(string(text))
 	if err != nil {
 		return "", fmt.Errorf("variables file %s: %w", name, err)
 	}

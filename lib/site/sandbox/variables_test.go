@@ -47,6 +47,7 @@ func TestExportsNamesTheCause(t *testing.T) {
 	t.Chdir(t.TempDir())
 	write := func(name, text string) error { return os.WriteFile(name, []byte(text), 0o600) }
 	err := errors.Join(write("huge", "A="+strings.Repeat("x", maxVariables)), write("word", "A=1\n\nsecret\n"),
+		write("mac", "# note\rA=secret\r"),
 		write("quote", `A="secret`), write("binary", "A=secret\x00"), os.Symlink("missing", "link"), syscall.Mkfifo("pipe", 0o600))
 	if err != nil {
 		t.Fatal(err)
@@ -57,6 +58,7 @@ func TestExportsNamesTheCause(t *testing.T) {
 		"word":    "line 3 is not NAME=VALUE",
 		"quote":   "line 1 ",
 		"binary":  "line 1 ",
+		"mac":     "end with CR",
 		"link":    "it is a symlink",
 		"pipe":    "not a regular file",
 	} {

@@ -164,6 +164,18 @@ func Text(data []byte) []byte {
 	return bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
 }
 
+// HasStrayCR reports whether a result of Text still has a carriage return. One that ends a line by itself would hide the
+// lines after it.
+func HasStrayCR(text []byte) bool {
+	for line := range bytes.Lines(text) {
+		// A file that was converted twice has CR CR LF, which hides nothing.
+		if bytes.IndexByte(bytes.TrimSuffix(line, []byte("\r\n")), '\r') >= 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // Pattern returns a function that compiles text when it is first called. Compiled in
 // package variables, the patterns of all packages would delay the start of every tool.
 func Pattern(text string) func() *regexp.Regexp {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"strings"
+	"unicode/utf8"
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
@@ -130,6 +131,11 @@ func (v *addVerb) parseLine(line string, members memberReader) ([]string, error)
 		return nil, err
 	}
 	if !v.Yes.Yes {
+		// In another encoding, a special space or a curly quote would pass unnoticed. Comments may have any.
+		if !utf8.ValidString(strings.Join(argv, " ")) {
+			return nil, fault.Hint(fault.New(fault.Usage, "it is not UTF-8"),
+				"convert the file, for example: iconv -f WINDOWS-1252 -t UTF-8\nif those bytes are intended, add --yes")
+		}
 		if err := input.CheckTyped(line); err != nil {
 			return nil, err
 		}
