@@ -47,10 +47,28 @@ func ParseDomain(text string) (string, error) {
 	case !strings.Contains(ascii, "."):
 		return "", bad("it has only one label")
 	}
+	if mark, found := typographicMark(rules, name); found {
+		return "", bad(fmt.Sprintf("it contains %#U, probably pasted from a web page or document", mark))
+	}
 	if last := ascii[strings.LastIndexByte(ascii, '.')+1:]; strings.Trim(last, "0123456789") == "" {
 		return "", bad("its last label is a number") // RFC 3696 §2: it could be taken for an address
 	}
 	return ascii, nil
+}
+
+// typographicMark returns a curly quote or a dash in a valid name. UTS #46 allows these, but no registry does (RFC 5892).
+// A name in A-labels passes, so a stored one can still be named.
+func typographicMark(rules *idna.Profile, name string) (mark rune, found bool) {
+	if isASCII(name) {
+		return 0, false
+	}
+	mapped, _ := rules.ToUnicode(name) // The caller has checked the name.
+	for _, r := range mapped {
+		if r != '-' && unicode.In(r, unicode.Quotation_Mark, unicode.Dash) {
+			return r, true
+		}
+	}
+	return 0, false
 }
 
 // why explains in plain words why package idna refuses a name. The errors of idna only name code points.

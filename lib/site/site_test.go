@@ -18,6 +18,8 @@ func TestParseDomain(t *testing.T) {
 		"straße.de":                      "xn--strae-oqa.de", // not strasse: UTS #46, non-transitional
 		"例え.jp":                          "xn--r8jz45g.jp",
 		"xn--bcher-kva.example":          "xn--bcher-kva.example",
+		"ａ－ｂ.example":                    "a-b.example",
+		"xn--myshop-xg0c.example":        "xn--myshop-xg0c.example",
 		"a-b.co.uk":                      "a-b.co.uk",
 		"1.2.3.example":                  "1.2.3.example",
 		strings.Repeat("a", 63) + ".org": strings.Repeat("a", 63) + ".org",
@@ -35,6 +37,8 @@ func TestNotADomain(t *testing.T) {
 		"example":                            "one label",
 		"192.0.2.1":                          "an IP address",
 		"2001:db8::1":                        "an IP address",
+		"“www.b.example”":                    "it contains U+201C",
+		"my–shop.example":                    "it contains U+2013",
 		"example.42":                         "its last label is a number",
 		"http://example.org":                 `it must not contain ':'`,
 		"exam ple.org":                       `it must not contain ' '`,
