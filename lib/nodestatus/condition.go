@@ -41,6 +41,7 @@ func Conditions(ctx context.Context, server *local.Server, n *cluster.Node) ([]c
 	if server.IsManager() {
 		labelStandbyHints(n, list)
 		list = append(list, Reported(n)...)
+		list = append(list, outdatedStandby(n)...)
 		if !n.Certificate.Expires.IsZero() {
 			list = append(list, certificateCondition(n.Name, false, n.Certificate.Expires, server.Now()))
 		}

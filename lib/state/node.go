@@ -65,7 +65,7 @@ func (s *Store) Registrations(ctx context.Context) ([]cluster.Registration, erro
 }
 
 // saveProtocol records a node's protocol, and reports whether that has changed. The number continues the count of abilities
-// in the column serves_mail, so a standby of 0.2.3387 can still read the state. That version also goes by the column proves.
+// that 0.2.3387 has stored in the column serves_mail. That version also goes by the column proves.
 func (t *tx) saveProtocol(id string, protocol int) (changed bool, err error) {
 	return t.changes(`UPDATE node SET serves_mail = ?1, proves = 1 WHERE id = ?2 AND serves_mail <> ?1`, protocol, id)
 }
