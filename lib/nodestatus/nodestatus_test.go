@@ -298,7 +298,8 @@ func TestRestartedNodeWithNothingToReplayIsCurrent(t *testing.T) {
 
 func TestNodeThatIsTooOld(t *testing.T) {
 	for version, want := range map[string]bool{
-		"0.1.2619": true, "0.1-dev": true, "0.2.3204": true, "0.2.3387": false, "0.2.3388+local": false, "0.2-dev": false, "0.10.1": false, "": false,
+		"0.1.2619": true, "0.1-dev": true, "0.2.3204": true, "0.2.3387": false,
+		"0.2.3205+local": false, "0.2.3388+local": false, "0.2-dev": false, "0.10.1": false, "": false,
 	} {
 		r := row("web1", "current")
 		r.Status.Version = version

@@ -13,6 +13,9 @@ var Version = "0.2-dev"
 // Oldest is the oldest release that works in one cluster with this version. packaging/members checks for it too.
 const Oldest = "0.2.3387"
 
+// oldestLocal is what Oldest calls itself if it was built from a shallow clone; see packaging/version.
+const oldestLocal = "0.2.3205+local"
+
 // IsTooOld reports whether a version is known to be from before Oldest. The protocol number cannot show that, since
 // Oldest sends none either.
 func IsTooOld(version string) bool {
@@ -21,5 +24,5 @@ func IsTooOld(version string) bool {
 	}
 	var commits int
 	_, err := fmt.Sscanf(version, "0.2.%d", &commits)
-	return err == nil && commits < 3387
+	return err == nil && commits < 3387 && version != oldestLocal
 }
