@@ -8,12 +8,12 @@ import (
 // The cron jobs, workers and database events of an imported site wait for the administrator, because the old server still
 // runs them.
 
-// ImportsFile returns the file that has a line for each completed import of the site's user, and LiveLine once its jobs
-// have been started. It belongs to root, and is deleted, mirrored and restored together with the user's files.
-func (s *Site) ImportsFile(root string) string { return filepath.Join("/", root, s.Dir, ".imported") }
+// LiveMark is the name of an empty file in the directory of an imported user whose jobs have been started. From then on, an
+// archive from the old server is out of date. A rollback leaves the file in place.
+const LiveMark = ".imported-live"
 
-// LiveLine says that an imported account has gone live, so a newer archive from the old server is out of date.
-const LiveLine = "live\n"
+// LiveMarkPath returns the path of that file for the site's user, on the server below root.
+func (s *Site) LiveMarkPath(root string) string { return filepath.Join("/", root, s.Dir, LiveMark) }
 
 // An Event is a scheduled event in a database.
 type Event struct {

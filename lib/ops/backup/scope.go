@@ -44,6 +44,8 @@ func (w *swap) prepare(name string, inLive bool) (names []string, err error) {
 	})
 	needed := name == site.HomeName || name == site.PHPName || name == site.SitesName // an old snapshot may lack these
 	switch {
+	case name == site.LiveMark:
+		return nil, os.RemoveAll(staged)
 	case isKept(name) && w.paths[0] == ".", !covered && (!mixed || !w.staged.IsDir(name)), needed && !w.staged.Has(name):
 		return nil, os.RemoveAll(staged)
 	case !mixed:

@@ -3,6 +3,7 @@ package migrate
 import (
 	"cmp"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -13,6 +14,12 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
+
+// importsFile returns the file that has a line for each completed import of a user. It belongs to root, and is deleted,
+// mirrored and restored together with the user's files.
+func (r *run) importsFile(s *site.Site) string {
+	return filepath.Join("/", r.server.Root, s.Dir, ".imported")
+}
 
 // receipt returns the line for this import. Options that only permit something are not part of it.
 func (r *run) receipt() string { return fmt.Sprintf("%s mail=%t\n", r.digest, !r.NoMail) }
@@ -28,7 +35,7 @@ func (r *run) importedAs() (string, error) {
 		if row == nil || row.Deleted || row.Origin == "" || cmp.Or(r.as, row.User) != row.User {
 			continue
 		}
-		if text, err := atomicfile.ReadText(row.ImportsFile(r.server.Root)); err != nil || strings.Contains(text, r.receipt()) {
+		if text, err := atomicfile.ReadText(r.importsFile(&row.Site)); err != nil || strings.Contains(text, r.receipt()) {
 			return row.User, err
 		}
 	}
@@ -38,12 +45,8 @@ func (r *run) importedAs() (string, error) {
 // checkNotLive fails if this import would refresh an account that has gone live, unless that was asked for. present are
 // the sites of that account.
 func (r *run) checkNotLive(present []*site.Site) error {
-	if r.Again || len(present) == 0 {
+	if r.Again || len(present) == 0 || atomicfile.IsMissing(present[0].LiveMarkPath(r.server.Root)) {
 		return nil
-	}
-	text, err := atomicfile.ReadText(present[0].ImportsFile(r.server.Root))
-	if err != nil || !strings.Contains(text, site.LiveLine) {
-		return err
 	}
 	const message = "account %s has been live since iwx-account start-jobs, and this archive would replace its files and databases"
 	return fault.Hint(fault.New(fault.Failed, message, present[0].User), "to replace them anyway, add --again")
@@ -75,7 +78,7 @@ func (r *run) checkRenamed(origin string) error {
 
 // remember records that the import has completed.
 func (r *run) remember() error {
-	file := r.change.Specs[0].Site.ImportsFile(r.server.Root)
+	file := r.importsFile(&r.change.Specs[0].Site)
 	text, err := atomicfile.ReadText(file)
 	if err != nil || r.op == reconcile.Clone || strings.Contains(text, r.receipt()) {
 		return err

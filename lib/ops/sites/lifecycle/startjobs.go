@@ -3,7 +3,6 @@ package lifecycle
 import (
 	"context"
 	"slices"
-	"strings"
 
 	"iwx/lib/database"
 	"iwx/lib/local"
@@ -56,18 +55,10 @@ func StartJobs(ctx context.Context, server *local.Server, user string, w await.F
 
 // markLive keeps later imports from replacing the data of the account with these sites, if it was imported.
 func markLive(server *local.Server, present []*site.Site) error {
-	if len(present) == 0 {
+	if len(present) == 0 || present[0].Origin == "" {
 		return nil
 	}
-	file := present[0].ImportsFile(server.Root)
-	text, err := atomicfile.ReadText(file)
-	if err != nil {
-		return err
-	}
-	if text == "" || strings.Contains(text, site.LiveLine) {
-		return nil
-	}
-	return atomicfile.Write(file, []byte(text+site.LiveLine), 0o600)
+	return atomicfile.Write(present[0].LiveMarkPath(server.Root), nil, 0o600)
 }
 
 // startEvents enables the held events of an account with these sites. It records them as paused by a suspension, so
