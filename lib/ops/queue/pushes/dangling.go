@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/queue"
@@ -51,15 +50,21 @@ func (d *Draft) checkLinks(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	current := lists.Filter(d.Nodes, func(n cluster.Node) bool { return n.Settled(last) })
-	answers := d.askNodes(ctx, current, tracked.Question{Items: targets})
-	hasAnswer := slices.ContainsFunc(answers, func(answer tracked.Answer) bool { return answer.Error == "" })
+	answers := d.askNodes(ctx, d.Nodes, tracked.Question{Items: targets})
 
 	for _, link := range links {
 		var lacking []string
+		hasAnswer, isSeen := false, false // from a current node; on any node
 		for i, answer := range answers {
-			if answer.Error == "" && !link.worksWith(answer.Files, own) {
-				lacking = append(lacking, current[i].Name)
+			if answer.Error != "" {
+				continue
+			}
+			isCurrent := d.Nodes[i].Settled(last)
+			hasAnswer = hasAnswer || isCurrent
+			if link.worksWith(answer.Files, own) {
+				isSeen = true
+			} else if isCurrent {
+				lacking = append(lacking, d.Nodes[i].Name)
 			}
 		}
 		if lacking != nil {
@@ -68,7 +73,7 @@ func (d *Draft) checkLinks(ctx context.Context) error {
 		if !hasAnswer && set.OriginOf(link.target) != 0 && !link.worksWith(set.Files, own) {
 			return link.refuse("the nodes")
 		}
-		if !hasAnswer && set.OriginOf(link.target) == 0 && len(d.Nodes) > 0 {
+		if !isSeen && set.OriginOf(link.target) == 0 && len(d.Nodes) > 0 {
 			return link.refuseUnchecked()
 		}
 	}
