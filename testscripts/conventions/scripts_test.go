@@ -15,11 +15,11 @@ func TestScriptsSayWhatTheyProve(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	engines, err := filepath.Glob("../tools/lb/engines/*.txtar")
+	nested, err := filepath.Glob("../tools/*/*/*.txtar")
 	if err != nil {
 		t.Fatal(err)
 	}
-	scripts = append(scripts, engines...)
+	scripts = append(scripts, nested...)
 	lab, err := filepath.Glob("../lab/*.txtar")
 	if err != nil || len(scripts) == 0 || len(lab) == 0 {
 		t.Fatalf("no scripts: %v", err)
