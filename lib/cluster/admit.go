@@ -255,8 +255,11 @@ func (a *admission) checkShares() error {
 // ignores that check.
 func (a *admission) compare(token *Token, others []Node) ([]prereq.Check, error) {
 	members := lists.Map(others, func(n Node) join.Member { return join.Member{Name: n.Name, MachineID: n.MachineID} })
-	manager := join.ManagerInfo{Facts: a.facts, QuorumIP: a.manager.CurrentIdentity().Manager.Addr(), Version: a.manager.Version, Protocol: Protocol}
-	candidate := join.Candidate{Name: token.Name, Facts: a.req.Facts, Version: a.req.Version, Source: a.remote, Skew: a.skew, Protocol: protocolOf(a.req.Protocol)}
+	manager := join.ManagerInfo{
+		Facts: a.facts, QuorumIP: a.manager.CurrentIdentity().Manager.Addr(),
+		Version: a.manager.Version, Protocol: Protocol, OldestProtocol: ProtocolOldest,
+	}
+	candidate := join.Candidate{Name: token.Name, Facts: a.req.Facts, Version: a.req.Version, Source: a.remote, Skew: a.skew, Protocol: a.req.Protocol}
 	checks := join.Compare(manager, candidate, members)
 	for i := range checks {
 		if a.users != nil && checks[i].Name == a.users.Name {
@@ -351,7 +354,7 @@ func (a *admission) admit(ctx context.Context, token *Token, n Admitted, head ui
 		return nil, err
 	}
 	n.Address, n.MachineID, n.Facts = a.remote, a.req.Facts.MachineID, a.req.Facts
-	n.Protocol = protocolOf(a.req.Protocol)
+	n.Protocol = a.req.Protocol
 	n.Certificate, n.Rekey = identify(cert), ""
 	n.SilentSince, n.ReachableSince, n.FactsAt = time.Time{}, time.Time{}, time.Time{}
 	n.SourceAddr, n.FormerAddr = netip.Addr{}, netip.Addr{}

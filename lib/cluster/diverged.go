@@ -106,7 +106,7 @@ func (m *Manager) compareWithView(ctx context.Context, id string, p *presence, r
 	if n.Membership != Member {
 		return nil
 	}
-	state := SyncState{Seen: m.Now(), Received: from.Seq, Protocol: protocolOf(req.Protocol)}
+	state := SyncState{Seen: m.Now(), Received: from.Seq, Protocol: req.Protocol}
 	if from != v.head {
 		var err error
 		if state.Trouble, _, err = m.whyDiverged(ctx, v, from); err != nil {

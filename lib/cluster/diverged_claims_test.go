@@ -41,7 +41,7 @@ func TestClaimedPosition(t *testing.T) {
 				if tt.proof != nil {
 					sig = tt.proof(l, s, lost)
 				}
-				a, err := l.Poll(t.Context(), s.id, s.remote, &cluster.PollRequest{Instance: s.instance, Position: cluster.WirePosition(lastOf(lost)), Sig: sig})
+				a, err := l.Poll(t.Context(), s.id, s.remote, &cluster.PollRequest{Instance: s.instance, Protocol: cluster.Protocol, Position: cluster.WirePosition(lastOf(lost)), Sig: sig})
 				must(t, err)
 				if a.Orders.Trouble == "" || l.node(s).Status.State != a.Orders.Trouble {
 					t.Errorf("the node is %q, the state says %q", a.Orders.Trouble, l.node(s).Status.State)

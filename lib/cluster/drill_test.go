@@ -172,7 +172,7 @@ func (n *drilled) poll(ctx context.Context) {
 	n.mu.Unlock()
 	for wait := time.Duration(0); ctx.Err() == nil; wait = 50 * time.Second {
 		n.mu.Lock()
-		req := &cluster.PollRequest{Instance: n.instance, Position: cluster.WirePosition(n.position), Orders: n.orders, Wait: wait.Milliseconds()}
+		req := &cluster.PollRequest{Instance: n.instance, Protocol: cluster.Protocol, Position: cluster.WirePosition(n.position), Orders: n.orders, Wait: wait.Milliseconds()}
 		n.mu.Unlock()
 		a, err := n.Poll(ctx, n.id, n.remote, req)
 		if err != nil || ctx.Err() != nil {

@@ -171,7 +171,7 @@ func (w *jobWorld) ask(ctx context.Context, n *jobServer) *cluster.PollAnswer {
 		return nil
 	}
 	answer, err := manager.Poll(process, n.id, n.remote, &cluster.PollRequest{
-		Instance: n.instance, Position: cluster.WirePosition(manager.Head()), Jobs: true, Wait: 50_000,
+		Instance: n.instance, Protocol: cluster.Protocol, Position: cluster.WirePosition(manager.Head()), Jobs: true, Wait: 50_000,
 	})
 	if err != nil || !w.pass(n) {
 		return nil
@@ -257,7 +257,7 @@ func TestJobsNeedRecord(t *testing.T) {
 		l.Jobs.Resume(web1.id, time.Now())
 		poll := func(jobs bool) (lease time.Duration, took time.Duration) {
 			began := time.Now()
-			a, err := l.Poll(t.Context(), web1.id, web1.remote, &cluster.PollRequest{Instance: web1.instance, Jobs: jobs, Wait: 50_000})
+			a, err := l.Poll(t.Context(), web1.id, web1.remote, &cluster.PollRequest{Instance: web1.instance, Protocol: cluster.Protocol, Jobs: jobs, Wait: 50_000})
 			must(t, err)
 			must(t, l.Sweep(t.Context()))
 			return time.Duration(a.Jobs) * time.Millisecond, time.Since(began)

@@ -68,7 +68,7 @@ func newLab(t *testing.T, path string) *lab {
 	l := &lab{t: t, store: store, ca: ca, log: log, Manager: &cluster.Manager{
 		Store:    store,
 		Signer:   &cluster.Keys{CA: ca, Log: logKey, Cluster: ca.ClusterID(), Now: time.Now},
-		Identity: identity, Facts: func() (host.Facts, error) { return facts(1), nil }, Version: "0.2.3387", Now: time.Now,
+		Identity: identity, Facts: func() (host.Facts, error) { return facts(1), nil }, Version: "0.2.3587", Now: time.Now,
 		Log: slog.New(slog.NewTextHandler(log, nil)),
 	}}
 	must(t, l.Refresh(t.Context()))
@@ -142,7 +142,7 @@ func (l *lab) server() *server {
 	must(l.t, err)
 	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: request(l.t, key)})
 	return &server{remote: addr(n), instance: pki.NewID(), key: key, req: &cluster.JoinRequest{
-		CSR: string(text), Facts: facts(n), Version: "0.2.3387", Time: time.Now().UnixMilli(),
+		CSR: string(text), Facts: facts(n), Version: "0.2.3587", Protocol: cluster.Protocol, Time: time.Now().UnixMilli(),
 	}}
 }
 
@@ -267,7 +267,7 @@ func (l *lab) head() queue.Position {
 // pollAt polls from the position, and waits at most this long.
 func (l *lab) pollAt(ctx context.Context, s *server, at queue.Position, wait time.Duration) (*cluster.PollAnswer, error) {
 	return l.Poll(ctx, s.id, s.remote, &cluster.PollRequest{
-		Instance: s.instance, Position: cluster.WirePosition(at), Wait: wait.Milliseconds(),
+		Instance: s.instance, Protocol: cluster.Protocol, Position: cluster.WirePosition(at), Wait: wait.Milliseconds(),
 	})
 }
 

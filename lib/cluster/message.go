@@ -80,8 +80,6 @@ type Status struct {
 	Cache site.CacheCounts `json:"cache,omitzero"` // since its page cache started
 
 	Once bool `json:"once,omitempty"` // from iwx-queued --once: the node has no channel, and is silent until its next run
-
-	StatusFlags
 }
 
 // DropEntriesFrom removes the entries from number first on from the status, since they belong to another log; 0 means
@@ -105,11 +103,8 @@ type RebootStatus struct {
 	Promoting bool   `json:"promoting,omitempty"`
 	Failed    string `json:"failed,omitempty"` // why this standby has not taken over, one line
 
-	Upgrades bool   `json:"upgrades,omitempty"` // always true, for a manager of ProtocolOldest
 	Replaced string `json:"replaced,omitempty"` // its services that run replaced code, one line
-
-	Shutdowns bool `json:"shutdowns,omitempty"` // always true, for a manager of ProtocolOldest
-	Stopping  bool `json:"stopping,omitempty"`  // it is shutting down
+	Stopping bool   `json:"stopping,omitempty"` // it is shutting down
 }
 
 // MirrorStatus describes the standby's mirror of the shares.
@@ -239,7 +234,10 @@ type PollRequest struct {
 	Nonce    string   `json:"nonce,omitempty"`    // the manager signs its answer for this request, see Signed
 	Wait     int64    `json:"wait_ms"`
 
-	PollFlags
+	// These mean nothing, but the signature of the answer covers them, and nodes of 0.2.3587 set Rekeys.
+	SiteChecks bool `json:"looks,omitempty"`
+	PathTests  bool `json:"trials,omitempty"`
+	Rekeys     bool `json:"rekeys,omitempty"`
 }
 
 // Position is queue.Position on the wire.
@@ -434,12 +432,10 @@ type JoinRequest struct {
 	ChecksShares  bool     `json:"checks_shares,omitempty"`
 	CheckedShares []string `json:"checked_shares,omitempty"`
 
-	// OnlyShares asks for the shares instead of joining. Such a request has no CSR, so an older manager refuses it.
+	// OnlyShares asks for the shares instead of joining. Such a request has no CSR.
 	OnlyShares bool `json:"only_shares,omitempty"`
 
 	Accounts []shareduser.Record `json:"accounts,omitempty"` // of a new server; see shareduser.OtherAccounts
-
-	Installs bool `json:"installs,omitempty"` // always true, for a manager of ProtocolOldest
 
 	// A server that joins again with its state says where it is in the queue.
 	Start  uint64         `json:"start,omitempty"`
@@ -563,6 +559,7 @@ const (
 	RefusedDeleted   = "deleted"   // the node was deleted, or has left
 	RefusedFenced    = "fenced"    // another manager has replaced this one
 	RefusedClone     = "clone"     // another server is using this certificate
+	RefusedVersion   = "version"   // the node's version of iwx is too old
 	RefusedLimit     = "limit"     // too many attempts to join
 	RefusedMalformed = "malformed" // the request cannot be read
 	RefusedFailed    = "failed"    // the manager failed to do it

@@ -45,7 +45,7 @@ func FuzzPollRequest(f *testing.F) {
 	manager := fuzzed(f)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		l, s := manager(t)
-		var req cluster.PollRequest
+		req := cluster.PollRequest{Protocol: cluster.Protocol}
 		if json.Unmarshal(data, &req) != nil {
 			return
 		}
@@ -53,6 +53,9 @@ func FuzzPollRequest(f *testing.F) {
 		a, err := l.Poll(t.Context(), s.id, s.remote, &req)
 		if refusal := (*cluster.Refusal)(nil); errors.As(err, &refusal) && refusal.Reason == cluster.RefusedMalformed {
 			return // no log has such numbers
+		}
+		if req.Protocol < cluster.ProtocolOldest && cluster.ReasonOf(err) == cluster.RefusedVersion {
+			return
 		}
 		if err != nil {
 			t.Fatal(err)

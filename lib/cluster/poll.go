@@ -182,6 +182,10 @@ func (m *Manager) poll(ctx context.Context, id string, remote netip.Addr, req *P
 	if err != nil {
 		return nil, err
 	}
+	if err := req.checkProtocol(); err != nil {
+		m.Refused(id, err)
+		return nil, err
+	}
 	m.polled.Store(true)
 	if err := m.updateSyncState(ctx, id, p, req); err != nil {
 		return nil, err

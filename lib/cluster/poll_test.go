@@ -127,7 +127,7 @@ func TestPollOrders(t *testing.T) {
 		ask := func(orders cluster.Orders, wait time.Duration) *parked {
 			p := &parked{}
 			go func() {
-				p.answer, p.err = l.Poll(t.Context(), s.id, s.remote, &cluster.PollRequest{Instance: s.instance, Orders: orders, Wait: wait.Milliseconds()})
+				p.answer, p.err = l.Poll(t.Context(), s.id, s.remote, &cluster.PollRequest{Instance: s.instance, Protocol: cluster.Protocol, Orders: orders, Wait: wait.Milliseconds()})
 				p.done.Store(true)
 			}()
 			synctest.Wait()

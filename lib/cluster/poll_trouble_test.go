@@ -134,11 +134,11 @@ func TestTroubleParks(t *testing.T) {
 		l.add(queue.Members(), 1)
 		l.refresh()
 		at := cluster.WirePosition(onAnother(l.head(), 4))
-		a, err := l.Poll(t.Context(), s.id, s.remote, &cluster.PollRequest{Instance: s.instance, Position: at, Wait: 60000})
+		a, err := l.Poll(t.Context(), s.id, s.remote, &cluster.PollRequest{Instance: s.instance, Protocol: cluster.Protocol, Position: at, Wait: 60000})
 		must(t, err)
 		poll := &parked{}
 		go func() {
-			poll.answer, poll.err = l.Poll(t.Context(), s.id, s.remote, &cluster.PollRequest{Instance: s.instance, Position: at, Wait: 60000, Orders: a.Orders})
+			poll.answer, poll.err = l.Poll(t.Context(), s.id, s.remote, &cluster.PollRequest{Instance: s.instance, Protocol: cluster.Protocol, Position: at, Wait: 60000, Orders: a.Orders})
 			poll.done.Store(true)
 		}()
 		synctest.Wait()

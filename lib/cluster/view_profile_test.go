@@ -40,7 +40,7 @@ func mounts(paths ...string) converge.Document {
 func (l *lab) askProfile(s *server, version string, wait time.Duration) *cluster.PollAnswer {
 	l.t.Helper()
 	a, err := l.Poll(l.t.Context(), s.id, s.remote, &cluster.PollRequest{
-		Instance: s.instance, Position: cluster.WirePosition(l.head()), Profile: version, Wait: wait.Milliseconds(),
+		Instance: s.instance, Protocol: cluster.Protocol, Position: cluster.WirePosition(l.head()), Profile: version, Wait: wait.Milliseconds(),
 	})
 	must(l.t, err)
 	return a
@@ -109,7 +109,7 @@ func TestProfileWhateverTheQueue(t *testing.T) {
 			cluster.TroubleDiverged: {Epoch: 1, Seq: 1},
 			cluster.TroubleRewound:  {Epoch: 1, Seq: 9},
 		} {
-			a, err := l.Poll(t.Context(), s.id, s.remote, &cluster.PollRequest{Instance: s.instance, Position: cluster.WirePosition(at), Profile: converge.None})
+			a, err := l.Poll(t.Context(), s.id, s.remote, &cluster.PollRequest{Instance: s.instance, Protocol: cluster.Protocol, Position: cluster.WirePosition(at), Profile: converge.None})
 			must(t, err)
 			if a.Orders.Trouble != word || a.Profile == nil {
 				t.Errorf("at %+v: trouble %q, want %q; profile %+v", at, a.Orders.Trouble, word, a.Profile)

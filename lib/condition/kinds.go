@@ -70,7 +70,6 @@ const (
 	KindSiteMail     = "site mail"     // a site has reached its sending limit
 	KindAccountMail  = "account mail"  // a mail account has reached its sending limit
 	KindMailLimit    = "mail limit"    // the mail server is close to one of its own limits
-	KindMailProxy    = "mail proxy"    // the ports for the PROXY protocol are unprotected
 	KindHeldMail     = "held mail"     // messages are waiting for the administrator
 	KindLateMail     = "late mail"     // messages have been deferred for too long
 	KindMailGrant    = "mail grant"    // sites are not signed for the mail domain that they are in, or a grant has lost its user

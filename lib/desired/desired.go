@@ -140,7 +140,7 @@ func load(ctx context.Context, s *local.Server, members []cluster.Registration) 
 		c.Outward, c.Source6 = host.Outward(here, c.movable()...), host.SourceTo(host.Internet()[1])
 	}
 	c.InheritsKeys = hostkeys.Inherited(s.Root)
-	if err := c.loadRelays(ctx, s); err != nil {
+	if err := c.loadRelayKey(s); err != nil {
 		return nil, err
 	}
 	c.Standby, err = s.Store.Standby(ctx)
@@ -206,8 +206,7 @@ type Cluster struct {
 	FormerManagers []state.FormerManager
 	InheritsKeys   bool // see hostkeys.Inherited
 
-	RelayKey      string   // see relay.Spec
-	AwaitingRelay []string // the IDs of the upgraded servers whose relay has yet to pass a check of HTTP
+	RelayKey string // see relay.Spec
 
 	Bans         []state.Ban
 	LimitsLogins bool
@@ -237,10 +236,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 
 		// The node holds the virtual IPs that reach it by direct routing or through a tunnel, also from an
 		// external balancer, and does not announce them.
-		var watch watchSpec
-		if n.HasRelay() {
-			watch.Arrivals = c.Arrivals(n.ID, n.Address)
-		}
+		watch := watchSpec{Arrivals: c.Arrivals(n.ID, n.Address)}
 		watch.Ports, watch.VIPs = c.Balancing.Watched(n.ID)
 		for _, addr := range watch.VIPs {
 			if !c.Sandboxed {
@@ -261,11 +257,9 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		}
 		c.addWeb(&profile)
 		c.addLocalhost(&profile)
-		c.addStandardLocalhost(&profile, n)
+		c.addStandardLocalhost(&profile)
 		c.addPasswords(&profile)
-		if !n.IsBehindProtocol() {
-			c.addHiddenProcesses(&profile)
-		}
+		c.addHiddenProcesses(&profile)
 		// Some nodes alert the administrators when the manager is silent.
 		var alerts []string
 		if slices.Contains(reporters, n.ID) {
@@ -273,7 +267,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 			profile.add(converge.Make(alert.Kind, "manager", alert.Spec(c.Config.Alert)))
 		}
 		c.addMail(&profile, n, alerts)
-		c.addClientAddresses(&profile, n.ID, n.Address)
+		c.addClientAddresses(&profile, n.ID)
 		c.addSharedFiles(&profile, n)
 		c.addDefaultHost(&profile, n.Address)
 		c.addSelfTest(&profile, n.ID, n.Address)
@@ -366,7 +360,7 @@ func (c *Cluster) Manager() (converge.Document, error) {
 	c.addPasswords(&profile)
 	c.addHiddenProcesses(&profile)
 	c.addMail(&profile, nil, nil)
-	c.addClientAddresses(&profile, lb.ManagerID, c.Identity.Address)
+	c.addClientAddresses(&profile, lb.ManagerID)
 	c.addSharedFiles(&profile, nil)
 	c.addDefaultHost(&profile, c.Identity.Address)
 	c.addSelfTest(&profile, lb.ManagerID, c.Identity.Address)

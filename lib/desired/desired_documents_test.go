@@ -143,8 +143,7 @@ func TestEndpoint(t *testing.T) {
 	}
 }
 
-// TestClients: servers get a relay for the right services, and trust the right proxies. A node without the relay gets
-// the items that its version knows.
+// TestClients: servers get a relay for the right services, and trust the right proxies.
 func TestClients(t *testing.T) {
 	const (
 		manager = `["192.0.2.9/32","192.0.2.10/32"]`
@@ -159,31 +158,28 @@ func TestClients(t *testing.T) {
 	haproxy := func(policies ...lb.Policy) lb.Setup { return lb.Setup{Engine: "haproxy", Policies: policies} }
 	hasProxies := func(c *desired.Cluster) { c.Config.LB.Proxies = "198.51.100.0/24" }
 	tests := []struct {
-		name           string
-		setup          lb.Setup
-		current, older string
-		change         func(*desired.Cluster)
+		name   string
+		setup  lb.Setup
+		want   string
+		change func(*desired.Cluster)
 	}{
-		{"the kernel balances", lb.Setup{Engine: "ipvs", Policies: []lb.Policy{web}}, "", "", nil},
-		{"behind a proxy", lb.Setup{Engine: "ipvs", Policies: []lb.Policy{web}}, proxies, proxies, hasProxies},
-		{"HAProxy does", haproxy(web), relay("80"), trust, nil},
-		{"just upgraded", haproxy(web), relay("80") + "\n" + trust, trust, func(c *desired.Cluster) { c.AwaitingRelay = []string{"n0"} }},
-		{"not these servers", haproxy(policy("http", 80, func(p *lb.Policy) { p.Only = []string{lb.ManagerID} })), "", "", nil},
-		{"another port", haproxy(moved), trust, trust, nil},
-		{"and TLS that is passed on", haproxy(moved, policy("tcp", 8443, func(p *lb.Policy) { p.ServerPort = 443 })),
-			"", `client-address http {"balancers":` + manager + `,"passthrough":true}`, nil},
-		{"somebody's own PROXY port", haproxy(policy("http", 80, func(p *lb.Policy) { p.Check.Proxy = true })), "", "", nil},
-		{"a port without a name", haproxy(policy("tcp", 8080, nil)), "", "", nil},
-		{"HTTPS", haproxy(policy("https", 443, nil)), relay("443"), `client-address https {"listen":"192.0.2.12:10443","balancers":` + manager + `}`, nil},
-		{"turned off", haproxy(web), "", "", func(c *desired.Cluster) { c.Config.LB.ClientAddress = false }},
-		{"somebody else balances", lb.Setup{Engine: "haproxy", External: true, Policies: []lb.Policy{web}}, "", "", nil},
+		{"the kernel balances", lb.Setup{Engine: "ipvs", Policies: []lb.Policy{web}}, "", nil},
+		{"behind a proxy", lb.Setup{Engine: "ipvs", Policies: []lb.Policy{web}}, proxies, hasProxies},
+		{"HAProxy does", haproxy(web), relay("80"), nil},
+		{"not these servers", haproxy(policy("http", 80, func(p *lb.Policy) { p.Only = []string{lb.ManagerID} })), "", nil},
+		{"another port", haproxy(moved), trust, nil},
+		{"and TLS that is passed on", haproxy(moved, policy("tcp", 8443, func(p *lb.Policy) { p.ServerPort = 443 })), "", nil},
+		{"somebody's own PROXY port", haproxy(policy("http", 80, func(p *lb.Policy) { p.Check.Proxy = true })), "", nil},
+		{"a port without a name", haproxy(policy("tcp", 8080, nil)), "", nil},
+		{"HTTPS", haproxy(policy("https", 443, nil)), relay("443"), nil},
+		{"turned off", haproxy(web), "", func(c *desired.Cluster) { c.Config.LB.ClientAddress = false }},
+		{"somebody else balances", lb.Setup{Engine: "haproxy", External: true, Policies: []lb.Policy{web}}, "", nil},
 		{"and is believed", lb.Setup{Engine: "ipvs", External: true, Policies: []lb.Policy{web}},
-			`relay clients {"addr":"192.0.2.11","ports":[80],"proxies":["198.51.100.0/24"]}` + "\n" + proxies, proxies, hasProxies},
+			`relay clients {"addr":"192.0.2.11","ports":[80],"proxies":["198.51.100.0/24"]}` + "\n" + proxies, hasProxies},
 	}
 	for _, tt := range tests {
 		c := shop(t, 2)
 		c.Identity.Address = netip.MustParseAddr("192.0.2.9")
-		c.Members[0].Protocol, c.Members[1].Protocol = cluster.Protocol, cluster.ProtocolOldest
 		c.Config.Storage.Enabled = false // TestSharedFiles has the item for that.
 		c.Balancing = tt.setup
 		if tt.change != nil {
@@ -193,17 +189,18 @@ func TestClients(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if current, older := clientsOf(documents["n0"]), clientsOf(documents["n1"]); current != tt.current || older != tt.older {
-			t.Errorf("%s: a node has %s, and an older one %s", tt.name, current, older)
+		if got := clientsOf(documents["n0"]); got != tt.want {
+			t.Errorf("%s: a node has %s", tt.name, got)
 		}
 	}
 }
 
-// TestSitesCannotReachOlderNodes: such a node believes any program that has the manager's address.
-func TestSitesCannotReachOlderNodes(t *testing.T) {
+// TestSitesCannotPoseAsTheBalancer: the relays believe any program that has the address of an external balancer.
+func TestSitesCannotPoseAsTheBalancer(t *testing.T) {
 	c := shop(t, 1)
 	c.Identity.Address = netip.MustParseAddr("192.0.2.9")
-	c.Balancing = lb.Setup{Engine: "haproxy", Policies: []lb.Policy{policy("smtp", 25, nil)}}
+	c.Config.LB.Proxies = "192.0.2.9"
+	c.Balancing = lb.Setup{Engine: "haproxy", External: true, Policies: []lb.Policy{policy("smtp", 25, nil)}}
 	own, err := c.Manager()
 	spec := converge.SpecOf[relay.Spec](own.Items, relay.Kind)
 	if err != nil || spec.SiteUIDs == "" || !slices.Contains(spec.Servers, c.Members[0].Address) {

@@ -7,7 +7,6 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
-	"iwx/lib/lb"
 	"iwx/lib/mail/mailitem"
 	"iwx/lib/sys/host"
 )
@@ -29,14 +28,13 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 	addresses := []netip.Addr{c.ownAddress(), spec.Manager}
 	if n != nil {
 		addresses = []netip.Addr{n.Address}
-		spec.MessageMiB, spec.Proxy, spec.Certified = c.Config.Mail.MessageMiB, c.mailProxy(n.ID, n.Address), true
 	} else {
 		spec.Nodes, spec.FormerNodeAddr, spec.SiteHourly = c.senders(), c.ownAddress(), c.Config.Mail.SiteHourly
 		spec.SiteUIDs = c.siteUIDs()
 		spec.Expiry = mailitem.Expiry{Junk: c.Config.Mail.ExpireJunk, Trash: c.Config.Mail.ExpireTrash}
 		spec.AccountHourly, spec.SRSDomain = c.Config.Mail.AccountHourly, c.Config.Mail.SRSDomain
-		spec.MessageMiB = c.Config.Mail.MessageMiB
 	}
+	spec.MessageMiB = c.Config.Mail.MessageMiB
 
 	if c.Config.Mail.SendmailOnly {
 		spec.SendmailOnly = c.siteUIDs()
@@ -68,22 +66,6 @@ func (c *Cluster) siteUIDs() string {
 // restrictsMail reports whether the manager's mail servers listen only on its cluster addresses, to make room for HAProxy.
 func (c *Cluster) restrictsMail() bool {
 	return c.Mail.Revision != "" && c.Balancing.Engine == "haproxy" && !c.Config.LB.SharePorts && len(c.Balancing.VIPs) > 0
-}
-
-// mailProxy returns who may use the PROXY protocol at a server's mail ports; nil if none expects it, as with a relay.
-func (c *Cluster) mailProxy(id string, addr netip.Addr) *mailitem.Proxy {
-	if c.HasRelay(id) {
-		return nil
-	}
-	p := &mailitem.Proxy{Addr: addr, Balancers: c.ownAddresses(), SiteUIDs: c.siteUIDs()}
-	if c.Balancing.External {
-		p.Balancers = append(p.Balancers, c.Config.LB.TrustedProxies()...)
-	}
-	if len(c.Balancing.ProxiedServices(id)) == 0 || !addr.IsValid() {
-		return nil
-	}
-	p.Ports = lb.ProxyPorts(append(lb.Group("mail"), lb.ManageSieve()))
-	return p
 }
 
 // senders returns the addresses from which the nodes send mail through the manager. It leaves out those of an

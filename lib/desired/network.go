@@ -126,14 +126,13 @@ func (c *Cluster) addFirewall(profile *items, id string) {
 	if c.Sandboxed {
 		return
 	}
-	isCurrent := c.HasRelay(id) // Earlier releases know only the whole firewall.
 	spec := firewall.Spec{Allow: c.admitted(), Ports: lb.ProxyPorts(c.Balancing.ProxiedServices(id))}
 	opensPorts := c.Config.Storage.Enabled || c.Config.Database.Server != "" || len(spec.Ports) > 0
 	switch {
 	case c.Config.Cluster.Firewall:
 		spec.Ports = append(c.databasePort(), spec.Ports...)
 		profile.add(converge.Make(firewall.Kind, firewall.InternalItem, spec))
-	case c.Config.Cluster.CloseOwnPorts && opensPorts && isCurrent:
+	case c.Config.Cluster.CloseOwnPorts && opensPorts:
 		spec.OwnOnly = true
 		spec.OwnDatabase = 3306 // MariaDB listens before database.server is set, and after that has moved elsewhere.
 		if ports := c.databasePort(); len(ports) > 0 {
@@ -141,7 +140,7 @@ func (c *Cluster) addFirewall(profile *items, id string) {
 		}
 		profile.add(converge.Make(firewall.Kind, firewall.InternalItem, spec))
 	}
-	if c.Config.Mail.BlockDirectSMTP && c.Sites && isCurrent {
+	if c.Config.Mail.BlockDirectSMTP && c.Sites {
 		profile.add(converge.Make(firewall.Kind, firewall.SMTPItem, firewall.SMTP{UIDs: c.siteUIDs(), Allow: c.allAddresses()}))
 	}
 }

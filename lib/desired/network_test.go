@@ -31,7 +31,7 @@ func TestPublic(t *testing.T) {
 	}
 }
 
-// TestFirewallItems: each setting gives a server its rules, and a node of an earlier release only those that it knows.
+// TestFirewallItems: each setting gives a server its rules.
 func TestFirewallItems(t *testing.T) {
 	const (
 		newCluster = "cluster.close_own_ports = true\nmail.block_direct_smtp = true\n"
@@ -40,13 +40,11 @@ func TestFirewallItems(t *testing.T) {
 		whole      = `{"ports":[3307],` + allow + `}`
 		smtp       = `{"uids":"20000-29999","allow":["10.0.0.1","10.0.0.2","10.0.0.3","203.0.113.1"]}`
 	)
-	for _, tt := range []struct{ settings, node, want string }{
-		{"", "new", ""},
-		{newCluster, "new", own + smtp},
-		{newCluster, "old", ""},
-		{newCluster + "storage.enabled = false", "new", smtp},
-		{newCluster + "cluster.firewall = true\ndatabase.server = '10.0.0.1:3307'", "new", whole + smtp},
-		{newCluster + "cluster.firewall = true\ndatabase.server = '10.0.0.1:3307'", "old", whole},
+	for _, tt := range []struct{ settings, want string }{
+		{"", ""},
+		{newCluster, own + smtp},
+		{newCluster + "storage.enabled = false", smtp},
+		{newCluster + "cluster.firewall = true\ndatabase.server = '10.0.0.1:3307'", whole + smtp},
 	} {
 		config, err := conf.Parse("iwx.toml", []byte("cluster.public_addresses = '10.0.0.1=203.0.113.1'\n"+tt.settings))
 		if err != nil {
@@ -54,17 +52,17 @@ func TestFirewallItems(t *testing.T) {
 		}
 		c := Cluster{Config: config, Sites: true, Identity: &cluster.Identity{Manager: netip.MustParseAddrPort("10.0.0.1:2480")}}
 		c.Members = []cluster.Registration{
-			{ID: "new", Membership: cluster.Member, Address: netip.MustParseAddr("10.0.0.2"), Protocol: cluster.Protocol, Network: &host.Network{}},
-			{ID: "old", Membership: cluster.Member, Address: netip.MustParseAddr("10.0.0.3"), Network: &host.Network{}},
+			{ID: "web1", Membership: cluster.Member, Address: netip.MustParseAddr("10.0.0.2"), Network: &host.Network{}},
+			{ID: "web2", Membership: cluster.Member, Address: netip.MustParseAddr("10.0.0.3"), Network: &host.Network{}},
 		}
 		var profile items
-		c.addFirewall(&profile, tt.node)
+		c.addFirewall(&profile, "web1")
 		got := ""
 		for _, item := range profile.list {
 			got += string(item.Spec)
 		}
 		if got != tt.want || profile.err != nil {
-			t.Errorf("%s node with\n%s\ngot  %s\nwant %s\n%v", tt.node, tt.settings, got, tt.want, profile.err)
+			t.Errorf("with\n%s\ngot  %s\nwant %s\n%v", tt.settings, got, tt.want, profile.err)
 		}
 	}
 }

@@ -17,8 +17,8 @@ func (c *Cluster) addLocalhost(profile *items) {
 }
 
 // addStandardLocalhost has a node forward MariaDB's standard socket and port too, if the settings ask for that.
-func (c *Cluster) addStandardLocalhost(profile *items, n *cluster.Registration) {
-	if c.Config.Database.Localhost && c.Config.Database.Server != "" && !n.IsBehindProtocol() {
+func (c *Cluster) addStandardLocalhost(profile *items) {
+	if c.Config.Database.Localhost && c.Config.Database.Server != "" {
 		profile.add(converge.Item{Kind: siteitem.KindStandardLocalhost, Name: "database"}, nil)
 	}
 }

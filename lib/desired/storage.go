@@ -73,9 +73,6 @@ func (c *Cluster) addSharedFiles(profile *items, n *cluster.Registration) {
 	if n == nil && settings.Server == "" {
 		return
 	}
-	if n != nil && n.IsBehindProtocol() {
-		return
-	}
 	profile.add(siteitem.ClientAddressItem(siteitem.NameSharedFiles, siteitem.ClientAddress{MountsNFS: true}))
 }
 

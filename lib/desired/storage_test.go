@@ -100,23 +100,21 @@ func TestStorageItems(t *testing.T) {
 	}
 }
 
-// TestSharedFiles: a server gets the item if it mounts the shares over NFS, and its version knows the item.
+// TestSharedFiles: a server gets the item if it mounts the shares over NFS.
 func TestSharedFiles(t *testing.T) {
 	const item = `client-address shared-files {"balancers":null,"mounts_nfs":true}` + "\n"
-	current := &cluster.Registration{Protocol: cluster.Protocol}
-	older := &cluster.Registration{Protocol: cluster.ProtocolOldest}
+	node := &cluster.Registration{}
 	tests := []struct {
 		name    string
 		storage conf.Storage
 		node    *cluster.Registration
 		want    string
 	}{
-		{"a node", conf.Storage{Enabled: true}, current, item},
-		{"an older node", conf.Storage{Enabled: true}, older, ""},
+		{"a node", conf.Storage{Enabled: true}, node, item},
 		{"the manager", conf.Storage{Enabled: true}, nil, ""},
 		{"the manager with an external server", conf.Storage{Enabled: true, Server: "nfs1"}, nil, item},
-		{"CephFS", conf.Storage{Enabled: true, Server: "ceph1", Type: "ceph"}, current, ""},
-		{"no storage", conf.Storage{}, current, ""},
+		{"CephFS", conf.Storage{Enabled: true, Server: "ceph1", Type: "ceph"}, node, ""},
+		{"no storage", conf.Storage{}, node, ""},
 	}
 	for _, tt := range tests {
 		c := &Cluster{Config: conf.Config{Storage: tt.storage}}

@@ -96,7 +96,7 @@ func TestDiffOfEqualsIsEmpty(t *testing.T) {
 func TestExplain(t *testing.T) {
 	v := scene(3).tell("UHDU")
 	p := &v.Setup.Policies[0]
-	addr := v.Servers[1].destinations(p, Direct)[0].addr
+	addr := v.Servers[1].destination(p, Direct).addr
 	id := TargetID(p.Key(), "id1", addr)
 	verdict := v.Verdicts[id]
 	verdict.Last = health.Result{Outcome: health.Refused, Reason: "refused"}

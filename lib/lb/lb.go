@@ -155,11 +155,6 @@ type Server struct {
 
 	Relay Relay // zero behind an external balancer
 
-	// Proxied has the names of the services whose own programs learn the addresses of clients, as up to version 0.2.3387
-	// they did: from X-Forwarded-For for "http", and for the others at Service.ProxyPort.
-	Proxied []string
-	Older   bool // it has such a version, and so no relay
-
 	// Unready reports why the server may not be added, even if its checks pass: its
 	// profile is not applied, or it has not replayed the baseline. A server that
 	// takes traffic already keeps it. "" if it may be added.

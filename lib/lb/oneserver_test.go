@@ -25,7 +25,7 @@ func TestOneServer(t *testing.T) {
 		for i := range v.Setup.Policies {
 			p := &v.Setup.Policies[i]
 			for _, s := range v.Servers {
-				if addr := s.destinations(p, Direct)[0].addr; s.Name == server && (service == "" || p.Service == service) {
+				if addr := s.destination(p, Direct).addr; s.Name == server && (service == "" || p.Service == service) {
 					v.Verdicts[TargetID(p.Key(), s.ID, addr)] = health.Verdict{State: state, Hard: state == health.Down, Since: epoch}
 				}
 			}

@@ -67,8 +67,7 @@ func (v *View) Desired() (Table, []ServiceReport) {
 			if v.Setup.External && m.draining {
 				v.reportExternalDrain(p, m, &r)
 			}
-			r.Others = lists.Map(m.others, func(d destination) netip.AddrPort { return d.addr })
-			r.Older, r.BlockedPort = m.Older, pool.blockedPort(m)
+			r.BlockedPort = pool.blockedPort(m)
 			r.Pending = !v.Setup.External && v.Actual != nil && r.Weight == 0 && servers[r.Addr].Weight > 0
 			reports[i].Members[j] = r
 		}
@@ -88,10 +87,9 @@ type pool struct {
 // member is one server in a pool.
 type member struct {
 	*Server
-	used   destination
-	others []destination
-	in     bool // the engine has it
-	had    Real // the values that the engine has
+	used destination
+	in   bool // the engine has it
+	had  Real // the values that the engine has
 
 	// What is known about it.
 	verdict    health.Verdict
@@ -169,21 +167,18 @@ func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
 	case s.LacksUsers != "" && p.Check.Kind.NeedsUsers() && !p.OneServer:
 		m.grade, m.incomplete, m.reason = outdated, true, cmp.Or(m.reason, s.LacksUsers)
 	}
-	destinations := s.destinations(p, f)
-	if len(destinations) == 0 {
+	m.used = s.destination(p, f)
+	if !m.used.addr.IsValid() {
 		m.barred, m.reason = true, "it has no address in the same family as "+p.VIP.String()
 		return m
 	}
-	// Use one of the server's addresses, and classify the server by the verdict for that address.
-	chosen := v.choose(p, s, destinations)
-	m.used, m.others = destinations[chosen], slices.Delete(slices.Clone(destinations), chosen, chosen+1)
 	m.verdict = v.verdict(p, s, m.used)
 	if m.verdict.State == health.Down && m.verdict.Last.Silent() && m.reason == m.selfTest.Reason {
 		m.reason = "" // The last self-test of a dead server must not hide that it is dead.
 	}
 	m.had, m.in = v.Actual[p.Key()].Servers[m.used.addr]
 	block, blocked := s.Blocked[Path{p.VIP, f}]
-	relayFault := s.relayFault(p, m.used)
+	relayFault := s.relayFault(m.used)
 	m.reason = cmp.Or(m.reason, block.Reason, relayFault)
 
 	// With an external balancer, only the server's endpoint knows whether it has been added.
@@ -271,25 +266,6 @@ func (v *View) EndpointAnswers(id string) map[string]string {
 	}
 	maps.DeleteFunc(answers, func(name, why string) bool { return why == "" && slices.Contains(undecided, name) })
 	return answers
-}
-
-// choose returns the index of the destination to use for a server: the first whose check passes; else the
-// one in the engine, if it is not checked yet; else the last.
-func (v *View) choose(p *Policy, s *Server, destinations []destination) int {
-	if first := destinations[0]; first.relayed && v.verdict(p, s, first).HasWorked() {
-		return 0 // The server now stops trusting X-Forwarded-For, so there is no way back.
-	}
-	works := func(d destination) bool { return v.verdict(p, s, d).Works() }
-	inUse := func(d destination) bool {
-		_, in := v.Actual[p.Key()].Servers[d.addr]
-		return in && v.verdict(p, s, d).State == health.Unknown
-	}
-	for _, suits := range []func(destination) bool{works, inUse} {
-		if i := slices.IndexFunc(destinations, suits); i >= 0 {
-			return i
-		}
-	}
-	return len(destinations) - 1
 }
 
 func (v *View) verdict(p *Policy, s *Server, d destination) health.Verdict {
@@ -394,7 +370,7 @@ func (p *pool) steps(weight int) int {
 
 // real returns the member for the engine.
 func (m *member) real(weight int) Real {
-	return Real{Name: m.Name, Weight: weight, Local: m.Manager, Proxy: m.used.proxy}
+	return Real{Name: m.Name, Weight: weight, Local: m.Manager, Proxy: m.used.relayed}
 }
 
 // addManager adds the manager to servers as the fallback, even if it is no member of the policy or has weight

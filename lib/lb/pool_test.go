@@ -41,7 +41,7 @@ func (v *View) tell(story string) *View {
 	servers := map[netip.AddrPort]Real{}
 	for n, letter := range story {
 		s := &v.Servers[n]
-		addr := s.destinations(p, Direct)[0].addr
+		addr := s.destination(p, Direct).addr
 		verdict := health.Verdict{State: health.Up, Since: epoch.Add(time.Duration(n) * time.Second)}
 		switch strings.ToLower(string(letter)) {
 		case "h":
@@ -349,7 +349,7 @@ func TestDrainedThatFails(t *testing.T) {
 	} {
 		v := scene(2).tell("UUD")
 		p := &v.Setup.Policies[0]
-		addr := v.Servers[2].destinations(p, Direct)[0].addr
+		addr := v.Servers[2].destination(p, Direct).addr
 		v.Verdicts[TargetID(p.Key(), v.Servers[2].ID, addr)] = health.Verdict{
 			State: health.Down, Since: epoch, Hard: tt.word.Hard(), Last: health.Result{Outcome: tt.word},
 		}

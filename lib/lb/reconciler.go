@@ -247,9 +247,7 @@ func (r *Reconciler) endConnections(ctx context.Context, engine Engine, view *Vi
 	for i := range reports {
 		for _, m := range reports[i].Members {
 			if m.Verdict.State == health.Down && (m.Verdict.Hard || m.Verdict.Last.Outcome == health.TimedOut) {
-				for _, addr := range m.addrs() {
-					dead[addr] = true
-				}
+				dead[m.Addr] = true
 			}
 		}
 	}
@@ -299,12 +297,10 @@ func (v *View) failingWebServers(desired Table, reports []ServiceReport) map[net
 				server.SelfTest[p.Service].Evict
 			isDrained := m.Draining || p.Weight(m.Server) == 0
 			if !p.Check.Kind.Web() || !hasFault || isDrained {
-				inUse = append(inUse, m.addrs()...)
+				inUse = append(inUse, m.Addr)
 				continue
 			}
-			for _, addr := range m.addrs() {
-				failing[addr] = true
-			}
+			failing[m.Addr] = true
 		}
 	}
 	for _, addr := range inUse {
@@ -364,12 +360,10 @@ func (r *Reconciler) Report(ctx context.Context) Report {
 	for i := range services {
 		for j := range services[i].Members {
 			m := &services[i].Members[j]
-			for _, addr := range m.addrs() {
-				s := sessions[[2]netip.AddrPort{services[i].Policy.Key(), addr}]
-				m.Active += s.Active
-				m.Other += s.Other
-				m.Total += s.Total
-			}
+			s := sessions[[2]netip.AddrPort{services[i].Policy.Key(), m.Addr}]
+			m.Active += s.Active
+			m.Other += s.Other
+			m.Total += s.Total
 		}
 	}
 	report.Services = services

@@ -164,7 +164,7 @@ func (r *rig) expect(want string) {
 func verdict(server int, is health.Verdict) func(*View) {
 	return func(v *View) {
 		p := &v.Setup.Policies[0]
-		addr := v.Servers[server].destinations(p, Direct)[0].addr
+		addr := v.Servers[server].destination(p, Direct).addr
 		v.Verdicts[TargetID(p.Key(), v.Servers[server].ID, addr)] = is
 	}
 }

@@ -44,25 +44,23 @@ type ServiceReport struct {
 
 // MemberReport is one real server of a policy.
 type MemberReport struct {
-	Server             string           `json:"server"` // its id
-	Name               string           `json:"name"`
-	Addr               netip.AddrPort   `json:"addr"`
-	Others             []netip.AddrPort `json:"others,omitempty"` // its other addresses, which may still have connections
-	Manager            bool             `json:"manager,omitempty"`
-	Verdict            health.Verdict   `json:"verdict"`
-	Reason             string           `json:"unready,omitempty"` // why it should get no new connections, whatever the verdict
-	Broken             bool             `json:"broken,omitempty"`  // Server.Broken, Outdated or SelfTest: it gets new connections only if too few others can take them
-	Draining           bool             `json:"draining,omitempty"`
-	KeptDespiteFailure bool             `json:"kept,omitempty"`    // it fails softly or is Broken, and gets new connections since too few others can take them
-	Spare              bool             `json:"spare,omitempty"`   // it takes over when the one server of the policy fails
-	In                 bool             `json:"in"`                // the engine has it
-	Pending            bool             `json:"pending,omitempty"` // it should take new connections, but the engine sends it none yet
-	Weight             int              `json:"weight"`            // in the engine
-	Active             int              `json:"active"`            // connections
-	Other              int              `json:"other"`
-	Total              uint64           `json:"total,omitempty"` // see Sessions
+	Server             string         `json:"server"` // its id
+	Name               string         `json:"name"`
+	Addr               netip.AddrPort `json:"addr"`
+	Manager            bool           `json:"manager,omitempty"`
+	Verdict            health.Verdict `json:"verdict"`
+	Reason             string         `json:"unready,omitempty"` // why it should get no new connections, whatever the verdict
+	Broken             bool           `json:"broken,omitempty"`  // Server.Broken, Outdated or SelfTest: it gets new connections only if too few others can take them
+	Draining           bool           `json:"draining,omitempty"`
+	KeptDespiteFailure bool           `json:"kept,omitempty"`    // it fails softly or is Broken, and gets new connections since too few others can take them
+	Spare              bool           `json:"spare,omitempty"`   // it takes over when the one server of the policy fails
+	In                 bool           `json:"in"`                // the engine has it
+	Pending            bool           `json:"pending,omitempty"` // it should take new connections, but the engine sends it none yet
+	Weight             int            `json:"weight"`            // in the engine
+	Active             int            `json:"active"`            // connections
+	Other              int            `json:"other"`
+	Total              uint64         `json:"total,omitempty"` // see Sessions
 
-	Older       bool        `json:"older,omitempty"` // see Server.Older
 	BlockedPort BlockedPort `json:"blocked_port,omitzero"`
 
 	// These describe a drain behind an external balancer.
@@ -76,9 +74,6 @@ type BlockedPort struct {
 	Port uint16     `json:"port"` // 0 if there is none
 	From netip.Addr `json:"from"` // the manager's address
 }
-
-// addrs returns all addresses at which the member is, or was, reached.
-func (m *MemberReport) addrs() []netip.AddrPort { return append([]netip.AddrPort{m.Addr}, m.Others...) }
 
 // Participation is the part of one server in balancing.
 type Participation struct {

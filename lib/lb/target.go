@@ -24,78 +24,55 @@ func Targets(setup Setup, servers []Server) []health.Target {
 		p := &setup.Policies[i]
 		for j := range servers {
 			s := &servers[j]
-			if !p.MayUse(s.ID) {
+			d := s.destination(p, setup.Forwarding(p))
+			if !p.MayUse(s.ID) || !d.addr.IsValid() {
 				continue
 			}
-			for _, d := range s.destinations(p, setup.Forwarding(p)) {
-				check := p.Check
-				check.Proxy = check.Proxy || d.proxy
-				target := health.Target{
-					ID: TargetID(p.Key(), s.ID, d.addr), Host: s.ID, Name: s.Name + " " + p.Name(), Addr: d.addr, Check: check,
-					Service: p.Key().String() + " " + s.ID,
-				}
-				if d.relayed {
-					target.RelayKey, target.AsksRelay = s.Relay.Key, !s.hasOwnPort(p)
-					target.OnlyAsks = target.AsksRelay && check.WithDefaults().Level == health.Connect
-					target.Awaited = s.relayFault(p, d) != ""
-				}
-				// A target that changes is probed at once, so the end of a drain has all ports checked.
-				if program := check.Program(); program != "" && !setup.drains(p, s.ID) {
-					target.Program = p.VIP.String() + " " + s.ID + " " + program
-				}
-				list = append(list, target)
+			check := p.Check
+			check.Proxy = check.Proxy || d.relayed
+			target := health.Target{ID: TargetID(p.Key(), s.ID, d.addr), Host: s.ID, Name: s.Name + " " + p.Name(), Addr: d.addr, Check: check}
+			if d.relayed {
+				target.RelayKey, target.AsksRelay = s.Relay.Key, true
+				target.OnlyAsks = check.WithDefaults().Level == health.Connect
+				target.Awaited = s.relayFault(d) != ""
 			}
+			// A target that changes is probed at once, so the end of a drain has all ports checked.
+			if program := check.Program(); program != "" && !setup.drains(p, s.ID) {
+				target.Program = p.VIP.String() + " " + s.ID + " " + program
+			}
+			list = append(list, target)
 		}
 	}
 	return list
 }
 
-// destination is an address at which a policy can reach a server.
+// destination is the address at which a policy reaches a server.
 type destination struct {
 	addr    netip.AddrPort
-	proxy   bool // at the service's ProxyPort
-	relayed bool // that port is the relay's
+	relayed bool // it is the relay's, and expects the PROXY protocol
 }
 
-// destinations returns where the policy can reach the server, the preferred one first; none if the
-// server has no address that the policy can use.
-func (s *Server) destinations(p *Policy, f Forwarding) []destination {
+// destination returns where the policy reaches the server, or the zero value if the server has no address that the policy
+// can use. A server with a relay is never reached at its ordinary port, where every stranger would be the manager.
+func (s *Server) destination(p *Policy, f Forwarding) destination {
 	// Use the address of the same family as the virtual one. Only a proxy can reach the other family.
 	i := slices.IndexFunc(s.Addrs, func(a netip.Addr) bool { return a.Is4() == p.VIP.Is4() })
 	if i < 0 && f == Proxy && len(s.Addrs) > 0 {
 		i = 0
 	}
 	if i < 0 {
-		return nil
+		return destination{}
 	}
-	plain := destination{addr: netip.AddrPortFrom(s.Addrs[i], p.ServerPort)}
 	service := p.proxiable()
-	if f != Proxy || p.Check.Proxy || p.ServerPort != service.Port {
-		return []destination{plain}
+	if f != Proxy || p.Check.Proxy || p.ServerPort != service.Port || !slices.Contains(s.Relay.Ports, service.Port) {
+		return destination{addr: netip.AddrPortFrom(s.Addrs[i], p.ServerPort)}
 	}
-	proxied := destination{addr: netip.AddrPortFrom(s.Addrs[i], service.ProxyPort()), proxy: true}
-	proxied.relayed = slices.Contains(s.Relay.Ports, service.Port)
-	learnsItself, isHTTP := slices.Contains(s.Proxied, service.Name), service.Kind == health.HTTP
-	switch {
-	case proxied.relayed && isHTTP && learnsItself: // It was upgraded, and a firewall may block the new port.
-		return []destination{proxied, plain}
-	case proxied.relayed: // At the plain port, every stranger would be the manager.
-		return []destination{proxied}
-	case learnsItself && !isHTTP:
-		return []destination{proxied, plain}
-	}
-	return []destination{plain}
-}
-
-// hasOwnPort reports whether the service itself listens at its ProxyPort, as it does until the relay can replace that.
-func (s *Server) hasOwnPort(p *Policy) bool {
-	service := p.proxiable()
-	return service.Kind != health.HTTP && slices.Contains(s.Proxied, service.Name)
+	return destination{addr: netip.AddrPortFrom(s.Addrs[i], service.ProxyPort()), relayed: true}
 }
 
 // relayFault returns why a destination must not get its first clients: any program may be listening there.
-func (s *Server) relayFault(p *Policy, d destination) string {
-	if !d.relayed || s.hasOwnPort(p) {
+func (s *Server) relayFault(d destination) string {
+	if !d.relayed {
 		return ""
 	}
 	return s.Relay.Fault
@@ -138,20 +115,19 @@ func ComparePulses(setup Setup, s Server, before, after *health.Pulse, now time.
 	change := PulseChange{Lost: map[string]health.Result{}}
 	for i := range setup.Policies {
 		p := &setup.Policies[i]
-		if !p.MayUse(s.ID) {
+		d := s.destination(p, setup.Forwarding(p))
+		if !p.MayUse(s.ID) || !d.addr.IsValid() {
 			continue
 		}
-		for _, d := range s.destinations(p, setup.Forwarding(p)) {
-			listeners := []netip.AddrPort{d.addr}
-			if setup.KeepsVIP(p) {
-				listeners[0] = netip.AddrPortFrom(p.VIP, p.ServerPort)
-			}
-			if d.relayed {
-				listeners = append(listeners, netip.AddrPortFrom(d.addr.Addr(), p.ServerPort))
-			}
-			for _, listener := range listeners {
-				change.add(TargetID(p.Key(), s.ID, d.addr), listener, before, after, now)
-			}
+		listeners := []netip.AddrPort{d.addr}
+		if setup.KeepsVIP(p) {
+			listeners[0] = netip.AddrPortFrom(p.VIP, p.ServerPort)
+		}
+		if d.relayed {
+			listeners = append(listeners, netip.AddrPortFrom(d.addr.Addr(), p.ServerPort))
+		}
+		for _, listener := range listeners {
+			change.add(TargetID(p.Key(), s.ID, d.addr), listener, before, after, now)
 		}
 	}
 	return change

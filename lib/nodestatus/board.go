@@ -5,35 +5,16 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/condition"
-	"iwx/lib/converge"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
 )
 
 // Reported returns the conditions of a node's board, as of its last report to this manager.
 func Reported(n *cluster.Node) (list []condition.Condition) {
-	if n.Protocol == cluster.ProtocolOldest {
-		return []condition.Condition{{
-			Kind: condition.KindCheck, Node: n.Name, State: "unknown", Advice: true,
-			Detail: "until its iwx is upgraded, only its own status shows its services, disks and mail queue",
-		}}
-	}
 	for _, c := range n.Status.Conditions {
 		list = append(list, c.ReportedBy(n.Name))
 	}
 	return list
-}
-
-// outdatedStandby returns a condition if the node is a standby whose version cannot open this manager's state.
-func outdatedStandby(n *cluster.Node) []condition.Condition {
-	if n.Status.Mirror == nil || n.Protocol != cluster.ProtocolOldest {
-		return nil
-	}
-	return []condition.Condition{{
-		Kind: condition.KindStandby, Node: n.Name, Item: "iwx", State: converge.StateNeedsUpgrade, Severity: condition.Warning,
-		Detail: "its version cannot read this manager's backups, so it cannot take over",
-		Hint:   "install this version of iwx on {nodes}",
-	}}
 }
 
 // labelStandbyHints labels the hints that the standby has sent about its copies, and about what it lacks.

@@ -41,7 +41,6 @@ func Conditions(ctx context.Context, server *local.Server, n *cluster.Node) ([]c
 	if server.IsManager() {
 		labelStandbyHints(n, list)
 		list = append(list, Reported(n)...)
-		list = append(list, outdatedStandby(n)...)
 		if !n.Certificate.Expires.IsZero() {
 			list = append(list, certificateCondition(n.Name, false, n.Certificate.Expires, server.Now()))
 		}
@@ -115,17 +114,22 @@ func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition
 		list = append(list, Standby(n.Status.Mirror, now)...)
 	}
 	// The manager's package prevents this, but the backup of an older cluster can be restored.
-	if suite.IsTooOld(n.Status.Version) {
+	if n.IsTooOld() {
 		list = append(list, condition.Condition{
 			Kind: condition.KindProfile, Item: "iwx", State: converge.StateNeedsUpgrade, Severity: condition.Failed,
-			Detail: fmt.Sprintf("it has version %s, but this manager works only with %s and later", n.Status.Version, suite.Oldest),
-			Hint:   "install this version of iwx on {nodes}",
+			Detail: describeTooOld(n), Hint: tooOldHint,
 		})
 	}
 	for i := range list {
 		list[i].Node = n.Name
 	}
 	return list
+}
+
+const tooOldHint = "upgrade iwx on {nodes}; see iwx-upgrade(7)"
+
+func describeTooOld(n *cluster.Node) string {
+	return fmt.Sprintf("it last reported version %s, but this manager works only with %s and later", n.Status.Version, suite.Oldest)
 }
 
 // StandbyDiffers is the state of a standby that can take over, but would then behave differently from the manager.
@@ -288,6 +292,9 @@ func Queue(n *cluster.Node) condition.Condition {
 		c.Hint = SilentHint
 		if n.NotConnected() {
 			c.Detail = "has not connected since this manager was restored"
+		}
+		if n.IsTooOld() { // The manager refuses its polls.
+			c.Detail, c.Hint = describeTooOld(n), tooOldHint
 		}
 	case cluster.StateUnknown:
 		if blocked != nil {

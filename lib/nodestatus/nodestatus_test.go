@@ -298,13 +298,23 @@ func TestRestartedNodeWithNothingToReplayIsCurrent(t *testing.T) {
 
 func TestNodeThatIsTooOld(t *testing.T) {
 	for version, want := range map[string]bool{
-		"0.1.2619": true, "0.1-dev": true, "0.2.3204": true, "0.2.3387": false,
-		"0.2.3205+local": false, "0.2.3388+local": false, "0.2-dev": false, "0.10.1": false, "": false,
+		"0.1.2619": true, "0.1-dev": true, "0.2.3387": true, "0.2.3205+local": true, "0.2.3587": false,
+		"0.2.3388+local": false, "0.2.3588+local": false, "0.2-dev": false, "0.10.1": false, "": false,
 	} {
 		r := row("web1", "current")
 		r.Status.Version = version
 		if slices.ContainsFunc(seen(t, r)[0].Conditions, func(c condition.Condition) bool { return c.State == "needs upgrade" }) != want {
 			t.Errorf("%s: needs upgrade should be %t", version, want)
+		}
+	}
+}
+
+// TestRefusedNode checks that the status says why a node is silent if the manager refuses its protocol.
+func TestRefusedNode(t *testing.T) {
+	for protocol, want := range map[int]bool{cluster.ProtocolOldest - 1: true, cluster.ProtocolOldest: false} {
+		queue := Queue(&cluster.Node{Name: "web1", Membership: cluster.Member, Protocol: protocol})
+		if (queue.Hint == tooOldHint) != want {
+			t.Errorf("protocol %d: %+v", protocol, queue)
 		}
 	}
 }

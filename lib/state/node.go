@@ -64,10 +64,10 @@ func (s *Store) Registrations(ctx context.Context) ([]cluster.Registration, erro
 		CASE WHEN json_valid(facts) THEN coalesce(facts ->> 'network', '') ELSE '' END FROM node WHERE `+notActing)
 }
 
-// saveProtocol records a node's protocol, and reports whether that has changed. The number continues the count of abilities
-// that 0.2.3387 has stored in the column serves_mail. That version also goes by the column proves.
+// saveProtocol records a node's protocol, and reports whether that has changed. Its column is serves_mail, in which
+// releases before 0.2.3587 have stored a number up to 4.
 func (t *tx) saveProtocol(id string, protocol int) (changed bool, err error) {
-	return t.changes(`UPDATE node SET serves_mail = ?1, proves = 1 WHERE id = ?2 AND serves_mail <> ?1`, protocol, id)
+	return t.changes(`UPDATE node SET serves_mail = ?1 WHERE id = ?2 AND serves_mail <> ?1`, protocol, id)
 }
 
 // recordContact is SQL that records a contact with a node at ?1. Columns on the right

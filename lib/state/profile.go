@@ -6,7 +6,6 @@ import (
 	"errors"
 
 	"iwx/lib/converge"
-	"iwx/lib/lb"
 )
 
 // ProfileJournal implements converge.Journal: it has this server's profile, and the items that
@@ -69,12 +68,4 @@ func (j ProfileJournal) Replace(ctx context.Context, items []converge.Item) erro
 		}
 		return nil
 	})
-}
-
-// ServersWithItem returns the IDs of the nodes whose last report has the item with a digest, and lb.ManagerID if this
-// server's has it.
-func (s *Store) ServersWithItem(ctx context.Context, digest string) ([]string, error) {
-	return getAll(ctx, s, func(id *string) []any { return []any{id} },
-		`SELECT id FROM node WHERE membership = 'member' AND instr(status, ?1) AND `+notActing+`
-		UNION ALL SELECT ?2 FROM profile WHERE instr(status, ?1)`, `"digest":"`+digest+`"`, lb.ManagerID)
 }

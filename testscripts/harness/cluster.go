@@ -72,15 +72,11 @@ func numberEntries(ts *testscript.TestScript, root string) {
 	ts.Check(err)
 	defer store.Close()
 	until(ts, "all nodes have reported", func() bool {
-		nodes, err := store.Registrations(ctx)
-		ts.Check(err)
 		members, err := store.Members(ctx)
 		ts.Check(err)
 		recorded, err := store.RecordsChanges(ctx)
 		ts.Check(err)
-		// Under 0.2.3387, only the first poll sets the protocol, which changes the state.
-		return recorded && !slices.ContainsFunc(nodes, func(n cluster.Registration) bool { return n.Protocol == 0 }) &&
-			!slices.ContainsFunc(members, func(n cluster.Node) bool { return n.FactsAt.IsZero() })
+		return recorded && !slices.ContainsFunc(members, func(n cluster.Node) bool { return n.FactsAt.IsZero() })
 	})
 	awaitNodes(ts, root, nil, func(profile string) bool { return profile != "pending" })
 	head, err := store.Head(ctx)

@@ -262,14 +262,14 @@ func TestCapturedAPIJoins(t *testing.T) {
 	}
 	ask := func() (*cluster.JoinAnswer, error) {
 		return l.client(addr(9), &pki.Credentials{}).Join(t.Context(), &cluster.JoinRequest{
-			TokenID: token.ID.String(), Secret: token.Secret[:], Facts: facts(9), Version: "0.2.3387", Time: time.Now().UnixMilli(), CSR: csr(),
+			TokenID: token.ID.String(), Secret: token.Secret[:], Facts: facts(9), Version: "0.2.3587", Protocol: cluster.Protocol, Time: time.Now().UnixMilli(), CSR: csr(),
 		})
 	}
 	l.rules.join = func(remote netip.Addr, req *cluster.JoinRequest) (*cluster.JoinAnswer, error) {
 		if req.Secret != nil || strings.Contains(req.Text, `"secret":"`) {
 			t.Error("the secret is sent")
 		}
-		own := cluster.JoinRequest{TokenID: req.TokenID, Facts: facts(8), Version: "0.2.3387", Time: time.Now().UnixMilli(), CSR: csr()}
+		own := cluster.JoinRequest{TokenID: req.TokenID, Facts: facts(8), Version: "0.2.3587", Protocol: cluster.Protocol, Time: time.Now().UnixMilli(), CSR: csr()}
 		for _, secret := range [][]byte{nil, req.Signature, join.Hash(token.Secret.Hash()).Sign("invitation")} {
 			own.Secret = secret
 			_, err := l.Join(t.Context(), remote, &own)

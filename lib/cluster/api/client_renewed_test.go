@@ -25,7 +25,7 @@ func TestRenewedCertificate(t *testing.T) {
 		at := cluster.WirePosition(l.Head())
 		polled := make(chan error, 1)
 		go func() {
-			answer, err := client.Poll(t.Context(), &cluster.PollRequest{Instance: m.instance, Position: at, Wait: time.Minute.Milliseconds()})
+			answer, err := client.Poll(t.Context(), &cluster.PollRequest{Instance: m.instance, Protocol: cluster.Protocol, Position: at, Wait: time.Minute.Milliseconds()})
 			if err == nil && len(answer.Page) == 0 {
 				err = errors.New("there is no page")
 			}

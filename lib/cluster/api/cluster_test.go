@@ -120,7 +120,7 @@ func (l *lab) replica(name, shim string) *replica {
 	must(l.t, err)
 	log := slog.New(slog.DiscardHandler)
 	n.replayer = (&replay.Replayer{
-		Journal: n.store.Journal(id), Runner: runner, Spec: n.spec, Node: id.NodeID, Start: id.Start, Boot: "boot", Version: "0.2.3387",
+		Journal: n.store.Journal(id), Runner: runner, Spec: n.spec, Node: id.NodeID, Start: id.Start, Boot: "boot", Version: "0.2.3587",
 		Interval: func() time.Duration { return time.Minute }, Now: time.Now, Alive: func() {}, Log: log,
 	}).Init()
 	client := l.through(n)

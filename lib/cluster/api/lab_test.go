@@ -108,7 +108,7 @@ func (l *lab) openState() {
 	l.Manager = &cluster.Manager{
 		Store:    l.store,
 		Signer:   &cluster.Keys{CA: l.ca, Log: logKey, Cluster: l.ca.ClusterID(), Now: time.Now},
-		Identity: identity, Facts: func() (host.Facts, error) { return facts(1), nil }, Version: "0.2.3387", Now: time.Now, Log: slog.New(slog.DiscardHandler),
+		Identity: identity, Facts: func() (host.Facts, error) { return facts(1), nil }, Version: "0.2.3587", Now: time.Now, Log: slog.New(slog.DiscardHandler),
 	}
 }
 
@@ -201,7 +201,7 @@ func (l *lab) join(name string) *member {
 	must(l.t, err)
 	stranger := l.client(m.local, &pki.Credentials{})
 	m.answer, err = stranger.Join(l.t.Context(), &cluster.JoinRequest{
-		TokenID: token.ID.String(), Secret: token.Secret[:], Facts: facts(l.hosts + 10), Version: "0.2.3387", Time: time.Now().UnixMilli(),
+		TokenID: token.ID.String(), Secret: token.Secret[:], Facts: facts(l.hosts + 10), Version: "0.2.3587", Protocol: cluster.Protocol, Time: time.Now().UnixMilli(),
 		CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
 	})
 	must(l.t, err)
@@ -231,7 +231,7 @@ func (l *lab) client(local netip.Addr, creds *pki.Credentials) *api.Client {
 
 // poll polls from the position, and waits at most this long.
 func (m *member) poll(ctx context.Context, at cluster.Position, wait time.Duration) (*cluster.PollAnswer, error) {
-	return m.Poll(ctx, &cluster.PollRequest{Instance: m.instance, Position: at, Wait: wait.Milliseconds()})
+	return m.Poll(ctx, &cluster.PollRequest{Instance: m.instance, Protocol: cluster.Protocol, Position: at, Wait: wait.Milliseconds()})
 }
 
 // raw returns an HTTP client with the certificate, or without one if it is nil. It trusts every

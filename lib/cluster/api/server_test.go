@@ -382,7 +382,7 @@ func TestManyAccounts(t *testing.T) {
 	for i := range 8000 {
 		ours.Users = append(ours.Users, host.User{Name: fmt.Sprintf("u%d", i), UID: uint32(2000 + i), GID: uint32(2000 + i)})
 	}
-	req := &cluster.JoinRequest{TokenID: token.ID.String(), Secret: token.Secret[:], Facts: ours, Version: "0.2.3387",
+	req := &cluster.JoinRequest{TokenID: token.ID.String(), Secret: token.Secret[:], Facts: ours, Version: "0.2.3587", Protocol: cluster.Protocol,
 		Time: time.Now().UnixMilli(), CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}
 	_, err = l.client(addr(9), &pki.Credentials{}).Join(t.Context(), req)
 	must(t, err)
@@ -483,7 +483,7 @@ func TestJoinRefused(t *testing.T) {
 	stranger := l.client(addr(9), &pki.Credentials{})
 	ours := facts(9)
 	ours.Arch = "arm64"
-	req := &cluster.JoinRequest{TokenID: token.ID.String(), Secret: token.Secret[:], Facts: ours, Version: "0.2.3387",
+	req := &cluster.JoinRequest{TokenID: token.ID.String(), Secret: token.Secret[:], Facts: ours, Version: "0.2.3587", Protocol: cluster.Protocol,
 		Time: time.Now().UnixMilli(), CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}
 	_, err = stranger.Join(t.Context(), req)
 	r := refused(t, err, cluster.RefusedChecks, "the manager refused to admit this server as web1")

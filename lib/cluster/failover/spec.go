@@ -88,7 +88,6 @@ const (
 // Report is a node's part of its status.
 type Report struct {
 	Corosync Problem `json:"corosync,omitzero"` // why this server cannot be in the ring
-	Health   bool    `json:"health,omitempty"`  // always true, for a manager of 0.2.3387
 
 	// Only from the standby.
 	Decision    Decision  `json:"decision,omitzero"`

@@ -21,8 +21,10 @@ const MaxSkew = 5 * time.Second
 type ManagerInfo struct {
 	Facts    host.Facts
 	QuorumIP netip.Addr
-	Version  string // of iwx, "0.2.3387"
+	Version  string // of iwx, "0.2.3587"
 	Protocol int
+
+	OldestProtocol int // that it accepts
 }
 
 // Candidate is a server that wants to become a node.
@@ -214,11 +216,10 @@ func sameNames(manager, node []host.User, idName string, id func(host.User) uint
 	return conflicts
 }
 
-// compareVersion accepts the same protocol and its neighbours, so that servers can be upgraded one by one.
+// compareVersion accepts the manager's oldest protocol up to the one after its own, so that servers can be upgraded one by one.
 func compareVersion(m ManagerInfo, c Candidate) prereq.Check {
 	const name = prereq.NameVersion
-	distance := max(m.Protocol-c.Protocol, c.Protocol-m.Protocol)
-	if distance > 1 || suite.IsTooOld(c.Version) {
+	if c.Protocol < m.OldestProtocol || c.Protocol > m.Protocol+1 || suite.IsTooOld(c.Version) {
 		return fail(name, "install iwx "+m.Version+" on the node", "the manager runs iwx %s, but the node runs %s", m.Version, c.Version)
 	}
 	return ok(name, "iwx %s on the manager, %s on the node", m.Version, c.Version)

@@ -92,7 +92,8 @@ func RejoinToken(manager netip.AddrPort, pin pki.Pin, logKey []byte, name string
 	return t
 }
 
-// signedMark begins every token id. Without it, a node of 0.2.3387 would send the secret instead of a signature.
+// signedMark begins every token id. It cannot change, since a replaced manager and its successor may derive a RejoinToken
+// with different versions.
 const signedMark = "\x51\x9d"
 
 // String hides the secret. Text returns the whole token.

@@ -155,10 +155,9 @@ func (r *Replayer) publishStatus() (changed bool) {
 		Version: r.Version,
 		Mode:    r.Runner.Mode(),
 
-		StatusFlags: cluster.OwnStatusFlags(),
-		WaitsAt:     r.state.WaitsAt(),
-		RetrySeen:   r.state.RetrySeen,
-		CaughtUp:    r.caughtUp,
+		WaitsAt:   r.state.WaitsAt(),
+		RetrySeen: r.state.RetrySeen,
+		CaughtUp:  r.caughtUp,
 	}
 	if r.open != nil {
 		s.Running, s.RunningSince = r.open.Seq, r.open.Started

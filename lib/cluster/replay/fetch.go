@@ -171,15 +171,14 @@ func (f *Fetcher) poll(ctx context.Context, wait time.Duration) (more bool, err 
 		version = f.Profile.Version()
 	}
 	req := &cluster.PollRequest{
-		Instance:  f.Instance,
-		Version:   f.Replayer.Version,
-		Protocol:  cluster.Protocol,
-		Position:  cluster.WirePosition(f.position),
-		Sig:       f.sig,
-		Orders:    f.orders,
-		Profile:   version,
-		PollFlags: cluster.OwnPollFlags(),
-		Wait:      wait.Milliseconds(),
+		Instance: f.Instance,
+		Version:  f.Replayer.Version,
+		Protocol: cluster.Protocol,
+		Position: cluster.WirePosition(f.position),
+		Sig:      f.sig,
+		Orders:   f.orders,
+		Profile:  version,
+		Wait:     wait.Milliseconds(),
 	}
 	sent := time.Duration(0)
 	if f.Jobs != nil {

@@ -36,7 +36,6 @@ type part struct {
 	wireError
 	label
 	Databases []database.Schema `json:"databases,omitempty"` // in the first part
-	Labelled  bool              `json:"labelled,omitempty"`  // likewise; always true, for a standby of 0.2.3387
 	Readable  []string          `json:"readable,omitempty"`  // with Views: what the definer may read, as GRANT takes it
 	SQL       []byte            `json:"sql,omitempty"`
 	Password  string            `json:"password,omitempty"` // in the last part
@@ -66,7 +65,7 @@ func sendCopy(ctx context.Context, s *database.Server, out *json.Encoder) error 
 	if err != nil {
 		return err
 	}
-	if err := out.Encode(part{Databases: list, Labelled: true, SQL: accounts}); err != nil {
+	if err := out.Encode(part{Databases: list, SQL: accounts}); err != nil {
 		return err
 	}
 

@@ -84,7 +84,6 @@ type primaryInfo struct {
 
 	Broken *failover.LogEnd `json:"broken,omitempty"` // comes with the error if MariaDB is dead or frozen
 	Sealed bool             `json:"sealed,omitempty"` // see Seal
-	Alive  bool             `json:"alive,omitempty"`  // it is not broken; only a standby of 0.2.3387 reads this
 }
 
 // locate returns where database.server runs, seen from the manager here, and its address.
@@ -198,7 +197,6 @@ func describe(ctx context.Context, here *local.Server) (info primaryInfo, err er
 		}
 		return info, fault.Hint(fault.New(fault.Busy, "%s is not responding", s), "on that server: systemctl status mariadb")
 	}
-	info.Alive = true
 	_ = markEvents(ctx, s) // this comes before the position, for a switchover; Lead reports errors
 	if info.Settings, err = s.Settings(ctx); err != nil {
 		return info, err

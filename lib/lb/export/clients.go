@@ -14,8 +14,7 @@ import (
 // the servers believe an external balancer's reports at all.
 //
 // HTTP keeps its port and relies on X-Forwarded-For if the balancer cannot send the PROXY protocol with it, as nginx
-// cannot, or if a server has no port for that. So it does behind a CDN, which the balancer may be itself:
-// the web server has to tell the two apart.
+// cannot. So it does behind a CDN, which the balancer may be itself: the web server has to tell the two apart.
 func (p *Plan) PassClientAddresses(format string, trusted, hasCDN bool) {
 	if !trusted {
 		p.Warnings = append(p.Warnings, "the servers will see the balancer's address instead of the clients'; set lb.proxies, run iwx-lb external on, and export again")
@@ -29,7 +28,7 @@ func (p *Plan) PassClientAddresses(format string, trusted, hasCDN bool) {
 		}
 		service := lb.Proxiable()[known]
 		isMoved := s.Policy.ServerPort != service.Port
-		if service.Kind == health.HTTP && (format == "nginx" || hasOlder(s.Members) || hasCDN || isMoved) {
+		if service.Kind == health.HTTP && (format == "nginx" || hasCDN || isMoved) {
 			continue
 		}
 		if isMoved {
@@ -42,9 +41,4 @@ func (p *Plan) PassClientAddresses(format string, trusted, hasCDN bool) {
 			s.Members[j].Addr = netip.AddrPortFrom(m.Addr.Addr(), service.ProxyPort())
 		}
 	}
-}
-
-// hasOlder reports whether a member runs a version without the relay.
-func hasOlder(members []lb.MemberReport) bool {
-	return slices.ContainsFunc(members, func(m lb.MemberReport) bool { return m.Older })
 }

@@ -12,18 +12,17 @@ import (
 func TestExportUsesRelays(t *testing.T) {
 	tests := []struct {
 		name, format string
-		cdn, older   bool
+		cdn          bool
 		http         uint16
 	}{
 		{name: "HAProxy", format: "haproxy", http: 10080},
 		{name: "nginx", format: "nginx", http: 80},
 		{name: "HAProxy that terminates TLS", format: "haproxy", cdn: true, http: 80},
-		{name: "a node without a relay", format: "haproxy", older: true, http: 80},
 	}
 	for _, tt := range tests {
 		plan := &export.Plan{}
 		for _, service := range lb.Group("web") {
-			member := lb.MemberReport{Name: "web1", Older: tt.older, Addr: netip.AddrPortFrom(netip.MustParseAddr("192.0.2.11"), service.Port)}
+			member := lb.MemberReport{Name: "web1", Addr: netip.AddrPortFrom(netip.MustParseAddr("192.0.2.11"), service.Port)}
 			plan.Services = append(plan.Services, lb.ServiceReport{
 				Policy:  policy(service.Name, "192.0.2.80", service.Port, service.Kind, func(*lb.Policy) {}),
 				Members: []lb.MemberReport{member},

@@ -111,8 +111,7 @@ func (p *Plan) service(report *lb.ServiceReport) virtualService {
 	s := virtualService{Policy: policy, Check: policy.Check.WithDefaults(), Endpoint: p.Endpoint, Clients: p.sharedClients(policy)}
 	s.Check.Status = strings.Join(strings.Fields(s.Check.Status), "") // no program allows spaces in it
 	s.Check.Slow = max(0, s.Check.Slow)
-	hasRelayPort := policy.Check.Proxy && slices.Contains(lb.ProxyPorts(lb.Proxiable()), policy.ServerPort)
-	s.IsRelayed = hasRelayPort && !hasOlder(report.Members)
+	s.IsRelayed = policy.Check.Proxy && slices.Contains(lb.ProxyPorts(lb.Proxiable()), policy.ServerPort)
 
 	// The manager is the fallback only if it has an address of the virtual IP's family.
 	if i := slices.IndexFunc(p.Managers, func(a netip.Addr) bool { return a.Is4() == policy.VIP.Is4() }); i >= 0 && policy.Fallback == lb.ToManager {

@@ -69,7 +69,6 @@ func (c *Checker) Set(targets []Target, known map[string]Verdict) {
 	defer c.mu.Unlock()
 	c.begin()
 	kept := make(map[string]*watchedTarget, len(targets))
-	services := map[string][]*watchedTarget{}
 	programs := map[string][]*watchedTarget{}
 	for _, t := range targets {
 		t.Check = t.Check.WithDefaults()
@@ -95,16 +94,12 @@ func (c *Checker) Set(targets []Target, known map[string]Verdict) {
 			w.probeNow()
 		}
 		kept[t.ID] = w
-		if t.Service != "" {
-			services[t.Service] = append(services[t.Service], w)
-		}
 		if t.Program != "" {
 			programs[t.Program] = append(programs[t.Program], w)
 		}
 	}
-	// Link the targets that are alternative addresses of one service, or ports of one program.
+	// Link the targets that are ports of one program.
 	for _, w := range kept {
-		w.alternatives = services[w.target.Service]
 		w.ports = programs[w.target.Program]
 		w.wake.Set()
 	}
@@ -403,17 +398,6 @@ func (c *Checker) setPause(w *watchedTarget, o finishedProbe, now time.Time) {
 // from before: their state may have changed too. The caller holds c.mu.
 func (c *Checker) probeOthers(w *watchedTarget, o finishedProbe, before Verdict) {
 	after := w.verdict
-
-	// The other addresses of the same service: one of them may be in use from now on.
-	for _, other := range w.alternatives {
-		switch {
-		case other == w || before.State == after.State && (before.Fails > 0) == (after.Fails > 0):
-		case o.Outcome.Up():
-			other.wake.Set() // it may be probed less often from now on
-		default:
-			other.probeNow()
-		}
-	}
 
 	// The other ports of the same program.
 	if before.Works() && before.Fails == 0 && after.Fails > 0 {

@@ -14,36 +14,32 @@ import (
 )
 
 // TestBadGreetingIsSeen: a service that begins to send wrong greetings at any moment is removed
-// after Fall checks, before the next one would be due, whichever way to it is in use.
+// after Fall checks, before the next one would be due.
 func TestBadGreetingIsSeen(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)
-	for _, inUse := range []string{"proxy", "plain"} {
-		inWorld(t, func(t *testing.T, w *world) {
-			targets := alternatives(IMAP, "proxy", "plain")
-			w.Set(targets, nil)
-			if inUse == "plain" {
-				w.answer(reply{word: Failed}, "proxy")
+	inWorld(t, func(t *testing.T, w *world) {
+		list := targets("imap")
+		list[0].Check.Kind = IMAP
+		w.Set(list, nil)
+		check := list[0].Check.WithDefaults()
+		for round := range 200 {
+			settle(2*time.Minute + rand.N(check.Interval))
+			if state := w.Verdicts()["imap"].State; state != Up {
+				t.Fatalf("round %d: %s before anything failed", round, state)
 			}
-			check := targets[0].Check.WithDefaults()
-			for round := range 200 {
-				settle(2*time.Minute + rand.N(check.Interval))
-				if state := w.Verdicts()[inUse].State; state != Up {
-					t.Fatalf("%s, round %d: %s before anything failed", inUse, round, state)
-				}
-				w.answer(reply{word: Failed, reason: `greeted with "* BYE too many connections"`}, inUse)
-				began := settle(0)
-				for w.Verdicts()[inUse].State == Up {
-					settle(10 * time.Millisecond)
-				}
-				took := time.Since(began)
-				if asked := len(w.atOwnLevel(began, inUse)); asked > check.Fall || took > check.Interval+time.Second {
-					t.Errorf("%s, round %d: out after %d checks and %v", inUse, round, asked, took)
-				}
-				w.answer(reply{}, inUse)
+			w.answer(reply{word: Failed, reason: `greeted with "* BYE too many connections"`}, "imap")
+			began := settle(0)
+			for w.Verdicts()["imap"].State == Up {
+				settle(10 * time.Millisecond)
 			}
-		})
-	}
+			took := time.Since(began)
+			if asked := len(w.atOwnLevel(began, "imap")); asked > check.Fall || took > check.Interval+time.Second {
+				t.Errorf("round %d: out after %d checks and %v", round, asked, took)
+			}
+			w.answer(reply{}, "imap")
+		}
+	})
 }
 
 // TestDovecotGreetsBadly makes a real Dovecot speak another protocol at its IMAP port, ten times.

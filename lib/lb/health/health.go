@@ -63,10 +63,6 @@ type Target struct {
 	Addr  netip.AddrPort
 	Check Check
 
-	// Service groups the addresses of one service on one server. The first that works is in
-	// use, and the others are checked less often. "" if there is only one.
-	Service string
-
 	// Program groups the ports of one mail server, which take turns at being probed. "" if it is checked alone.
 	Program string
 

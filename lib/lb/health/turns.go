@@ -29,7 +29,7 @@ func (c Check) Program() string {
 // takesTurns reports whether the target may leave some of its full probes to the other ports of its program. It
 // first has to learn how long its answers take, or a stall would not shorten its timeout.
 func (w *watchedTarget) takesTurns() bool {
-	return w.verdict.State == Up && w.verdict.Fails == 0 && w.latency.answers >= enoughAsks && !w.isSpare()
+	return w.verdict.State == Up && w.verdict.Fails == 0 && w.latency.answers >= enoughAsks
 }
 
 // nextTurn returns the time of the target's next regular probe, and whether that is a full one. Ports that take

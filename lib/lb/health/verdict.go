@@ -48,9 +48,6 @@ const (
 // Works reports whether the target is up, or in its slow start.
 func (v Verdict) Works() bool { return v.State == Up || v.State == Starting }
 
-// HasWorked reports whether the target has ever passed its check.
-func (v Verdict) HasWorked() bool { return v.Works() || v.State == Down && !v.New }
-
 // WeightPercent returns how much of its weight a target gets, in percent: 0 while it is down, 10
 // rising to 100 during the slow start, else 100.
 func (v Verdict) WeightPercent(slow time.Duration, now time.Time) int {

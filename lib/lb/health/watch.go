@@ -20,8 +20,6 @@ const (
 	hostsTogether       = 4                      // so many hosts are probed at the same moments
 	longestSilence      = 10 * time.Second       // the longest wait between probes of a silent target that is down, for each such target of the host
 	longestSilences     = 30 * time.Second       // and its upper limit
-	spareTimes          = 10                     // a way that is not in use is probed a tenth as often
-	spareInterval       = time.Minute            // but at least this often
 )
 
 // watchedTarget is a target and the state of its checks. The lock of its Checker guards everything
@@ -31,11 +29,10 @@ type watchedTarget struct {
 	verdict Verdict
 	wake    wait.Signal // something is to be done now
 
-	began        time.Time        // the beginning of its intervals
-	phase        float64          // 0..1: the place of its probes in an interval
-	turn         int              // which of its connect probes is a full probe instead
-	alternatives []*watchedTarget // to its service, itself included, in order of preference
-	ports        []*watchedTarget // of its program, itself included; see turns.go
+	began time.Time        // the beginning of its intervals
+	phase float64          // 0..1: the place of its probes in an interval
+	turn  int              // which of its connect probes is a full probe instead
+	ports []*watchedTarget // of its program, itself included; see turns.go
 
 	probes   []*probe // under way, the oldest first
 	number   uint64   // of the probe that began last
@@ -82,16 +79,6 @@ func (w *watchedTarget) probeNow() {
 	w.probeSoon()
 }
 
-// isSpare reports whether the service is in use at another of its addresses, without a recent failure there.
-func (w *watchedTarget) isSpare() bool {
-	for _, other := range w.alternatives {
-		if other.verdict.Works() {
-			return other != w && other.verdict.Fails == 0
-		}
-	}
-	return false
-}
-
 func (w *watchedTarget) isStalled(now time.Time) bool { return now.Before(w.stalled) }
 
 // nextDue returns when the target is to be probed next, and at which level. The level is "" if no probe is due
@@ -121,9 +108,6 @@ func (w *watchedTarget) nextDue(now time.Time) (time.Time, Level) {
 
 	// No probe is running. Probe a target in doubt at once, and a target that is down at short intervals.
 	interval := c.Interval // between full probes while the target is not in doubt
-	if w.isSpare() {
-		interval = min(spareTimes*interval, max(interval, spareInterval))
-	}
 	switch {
 	case w.doubted || w.verdict.Doubtful(c):
 		at := later(now, w.notBefore)
@@ -133,10 +117,7 @@ func (w *watchedTarget) nextDue(now time.Time) (time.Time, Level) {
 		}
 		return at, w.level(at)
 	case w.verdict.State == Down && w.verdict.Passes == 0:
-		if !w.isSpare() {
-			interval = min(interval, downInterval)
-		}
-		at, _ := w.tick(now, interval)
+		at, _ := w.tick(now, min(interval, downInterval))
 		at = later(at, w.pausedUntil)
 		return at, w.level(at)
 	}

@@ -3,6 +3,7 @@
 package mailitem
 
 import (
+	"encoding/json"
 	"net/netip"
 	"time"
 )
@@ -36,23 +37,15 @@ type Spec struct {
 	AccountHourly int    `json:"account_hourly,omitempty"` // conf.Mail.AccountHourly, on the manager
 	SRSDomain     string `json:"srs_domain,omitempty"`     // conf.Mail.SRSDomain, on the manager
 	MessageMiB    int    `json:"message_mib,omitempty"`    // conf.Mail.MessageMiB
-	Proxy         *Proxy `json:"proxy,omitempty"`          // nil: no mail port expects the PROXY protocol
 
-	Certified      bool           `json:"certified,omitempty"`       // true on every node, for those of 0.2.3387
-	CertifiedNodes []netip.Prefix `json:"certified_nodes,omitempty"` // unused, but in the item that 0.2.3387 has stored
+	// These are unused. Releases up to 0.2.3587 have sent or stored them, and an item with an unknown field is refused.
+	Proxy          json.RawMessage `json:"proxy,omitempty"`
+	Certified      bool            `json:"certified,omitempty"`
+	CertifiedNodes []netip.Prefix  `json:"certified_nodes,omitempty"`
 }
 
 // Expiry says how long mail stays in two folders; 0 is forever.
 type Expiry struct {
 	Junk  time.Duration `json:"junk,omitempty"`
 	Trash time.Duration `json:"trash,omitempty"`
-}
-
-// Proxy says who may connect to the mail ports that expect the PROXY protocol. Postfix believes any client there, and
-// Dovecot any program at a balancer's address, so the kernel has to keep the others out.
-type Proxy struct {
-	Addr      netip.Addr     `json:"addr"`
-	Ports     []uint16       `json:"ports"`
-	Balancers []netip.Prefix `json:"balancers"`
-	SiteUIDs  string         `json:"site_uids"` // "20000-29999"; sites on the manager share the balancer's address
 }

@@ -13,7 +13,6 @@ import (
 
 	"iwx/lib/converge"
 	"iwx/lib/mail"
-	"iwx/lib/site/realip"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
@@ -63,12 +62,9 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	if s.spec.HasMailboxes {
 		s.dovecot.raiseInotify() // a reboot resets it
 	}
-	proxy := (*proxyRules)(s.spec.Proxy)
 	switch {
 	case !isClosed(s.spec.SendmailOnly):
 		return "allow or block SMTP access for site scripts", nil
-	case !proxy.isGuarded(ctx), proxy.isOpen() != ProxyIsOpen(a.Root):
-		return "restrict the PROXY protocol ports to the balancers", nil
 	case s.filter && !s.answers(ctx):
 		return "start rspamd, which signs mail", nil
 	case !s.srsRuns(ctx):
@@ -169,7 +165,7 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	if s.spec.HasMailboxes {
 		s.dovecot.raiseInotify()
 	}
-	return errors.Join(companions, closeSMTP(ctx, s.spec.SendmailOnly), s.guardProxy(ctx, s.spec.Proxy), a.startFailed(ctx))
+	return errors.Join(companions, closeSMTP(ctx, s.spec.SendmailOnly), a.startFailed(ctx))
 }
 
 // routes returns the lines of the tables that decide whether mail stays here, leaves, waits or is discarded.
@@ -274,10 +270,10 @@ func (a *Applier) load(ctx context.Context, need reloads) (err error) {
 		}
 	}
 	if need.postfix {
-		err = realip.ReloadPostfix(ctx, a.Root)
+		err = reloadPostfix(ctx, a.Root)
 	}
 	if need.dovecot {
-		err = errors.Join(err, realip.ReloadDovecot(ctx, a.Root))
+		err = errors.Join(err, reloadDovecot(ctx, a.Root))
 	}
 	return err
 }
@@ -294,11 +290,11 @@ func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
 	if err := os.Rename(p.config()+Former, p.config()); err != nil && !errors.Is(err, fs.ErrNotExist) { // All of it is iwx's.
 		return err
 	}
-	if err := errors.Join(realip.ReloadPostfix(ctx, a.Root), realip.ReloadDovecot(ctx, a.Root)); err != nil {
+	if err := errors.Join(reloadPostfix(ctx, a.Root), reloadDovecot(ctx, a.Root)); err != nil {
 		return err
 	}
 	if a.Root == "" {
-		if err := errors.Join(closeSMTP(ctx, ""), (*proxyRules)(nil).guard(ctx)); err != nil {
+		if err := closeSMTP(ctx, ""); err != nil {
 			return err
 		}
 	}

@@ -238,7 +238,6 @@ service lmtp {
 }
 {{end}}
 {{.Users}}
-!include_try conf.d/99-iwx-*.conf
 !include_try local.conf
 `))
 })

@@ -31,9 +31,7 @@ func WarnOfBlocks(ctx context.Context, s *local.Server) {
 	}
 	servers := []*cluster.Node{nil} // the manager
 	for i := range nodes {
-		if c.HasRelay(nodes[i].ID) { // An earlier version lacks the service.
-			servers = append(servers, &nodes[i])
-		}
+		servers = append(servers, &nodes[i])
 	}
 	faults := make([][]site.BlockFault, len(servers))
 	panics.Each(len(servers), len(servers), func(i int) error {

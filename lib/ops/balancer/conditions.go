@@ -234,7 +234,7 @@ func (l Member) Condition() condition.Condition {
 	}
 	switch {
 	case l.isBlocked() && c.State != stateUnready:
-		c.Hint = FirewallHint(l.BlockedPort)
+		c.Hint = firewallHint(l.BlockedPort)
 	case l.Verdict.State == health.Down && c.State != stateUnready && l.Verdict.Last.Silent():
 		c.Hint = nodestatus.SilentHint
 	case l.Verdict.State == health.Down && c.State != stateUnready:
@@ -291,11 +291,11 @@ func (l Member) Trouble() string {
 
 // isBlocked reports whether a firewall is why the server's check fails.
 func (l Member) isBlocked() bool {
-	return l.BlockedPort.Port != 0 && l.BlockedPort.Port == l.Addr.Port()
+	return l.BlockedPort.Port != 0
 }
 
-// FirewallHint returns the rule that a server needs for its relay.
-func FirewallHint(blocked lb.BlockedPort) string {
+// firewallHint returns the rule that a server needs for its relay.
+func firewallHint(blocked lb.BlockedPort) string {
 	return fmt.Sprintf("on {nodes} and at your provider, allow TCP port %d from %s; with ufw: ufw allow from %[2]s to any port %[1]d proto tcp",
 		blocked.Port, blocked.From)
 }

@@ -17,7 +17,6 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer/client"
-	"iwx/lib/site/siteitem"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
@@ -76,7 +75,7 @@ func Servers(ctx context.Context, s *local.Server, mounts []converge.MountHealth
 		server.Unready, server.Unfit = eligibility.Unready, eligibility.Unfit
 
 		if !known.Balancing.External { // An external balancer has its own list of ports.
-			server.Relay, server.Proxied = relayOf(doc, applied), proxiedServices(doc, status)
+			server.Relay = relayOf(doc, applied)
 		}
 		list = append(list, server)
 	}
@@ -93,7 +92,6 @@ func Servers(ctx context.Context, s *local.Server, mounts []converge.MountHealth
 			}
 			add(server, documents[n.ID], n.Status.Profile, n.Status.Mounts, n.Baseline)
 			added := &list[len(list)-1]
-			added.Older = !known.HasRelay(n.ID)
 			if testsPaths(s, &known.Balancing) {
 				added.Blocked = blocked(paths, &known.Balancing, added, n.SilentSince.IsZero())
 			}
@@ -120,38 +118,6 @@ func relayOf(doc converge.Document, status *converge.Status) lb.Relay {
 		}
 	}
 	return found
-}
-
-// proxiedServices returns lb.Server.Proxied: the items that a server has applied, and those that it has to keep because
-// its relay cannot run. The server may have applied an older profile: the checks find out whether it works.
-func proxiedServices(doc converge.Document, status *converge.Status) (names []string) {
-	if status == nil {
-		return nil
-	}
-	for _, result := range status.Items {
-		if result.Kind != siteitem.KindClientAddress {
-			continue
-		}
-		isApplied := func(item converge.Item) bool {
-			if item.String() != result.String() || result.State != converge.StateOK {
-				return false
-			}
-			return item.Name != "http" || item.Digest() == result.Digest && trustsManager(item, doc)
-		}
-		isKept := result.Removal && result.Name != "http"
-		if isKept || !result.Removal && slices.ContainsFunc(doc.Items, isApplied) {
-			names = append(names, result.Name)
-		}
-	}
-	return names
-}
-
-// trustsManager reports whether an item has the web server trust the addresses from which the relay's clients come. It may
-// exist only for a CDN.
-func trustsManager(item converge.Item, doc converge.Document) bool {
-	var web siteitem.ClientAddress
-	managers := converge.SpecOf[relay.Spec](doc.Items, relay.Kind).Managers
-	return item.Decode(&web) == nil && len(managers) > 0 && slices.Contains(web.Balancers, managers[0])
 }
 
 // isReplaying reports whether a node is on its way through the queue, or at its end.

@@ -109,22 +109,20 @@ func TestNewNodeWaitsForItsBaseline(t *testing.T) {
 	}
 }
 
-// The balancer passes the clients of ManageSieve on to a relay, and to the PROXY port of a node without one.
+// The balancer passes the clients of ManageSieve on to a relay.
 func TestManageSieveIsProxied(t *testing.T) {
 	ctx, vip := t.Context(), netip.MustParseAddr("192.0.2.100")
 	s := newManager(t)
 	joinNodes(t, s, 2)
-	_, err := s.Store.SaveSyncState(ctx, "n0", cluster.SyncState{Seen: time.Now(), Protocol: cluster.Protocol})
-	must(t, err)
 	must(t, s.Store.ChangeBalancing(ctx, func(lb.Setup) (lb.Setup, error) {
 		return lb.Setup{Engine: "haproxy", VIPs: []lb.VIP{{Addr: vip}}, Policies: []lb.Policy{{Service: "tcp", VIP: vip, Port: 4190, ServerPort: 4190, Forwarding: lb.Proxy}}}, nil
 	}))
 	applies(t, s, 0)
 	servers, err := Servers(ctx, s, nil)
 	must(t, err)
-	for i, hasRelay := range []bool{true, true, false} {
-		if slices.Contains(servers[i].Relay.Ports, 4190) != hasRelay || slices.Contains(servers[i].Proxied, "sieve") == hasRelay {
-			t.Errorf("%s has PROXY ports for %q", servers[i].Name, servers[i].Proxied)
+	for _, server := range servers {
+		if !slices.Contains(server.Relay.Ports, 4190) {
+			t.Errorf("%s has a relay for %v", server.Name, server.Relay.Ports)
 		}
 	}
 }

@@ -12,8 +12,7 @@ import (
 )
 
 // Stopped keeps HAProxy in step with the manager's relay while balancing is stopped. HAProxy still passes all visitors to
-// the manager then, but no iwx-lb daemon tells it when a relay appears or goes, as after an upgrade or a change of
-// lb.client_address.
+// the manager then, but no iwx-lb daemon tells it when a relay appears or goes, as after a change of lb.client_address.
 type Stopped struct {
 	Server    *local.Server
 	Cluster   func() *desired.Cluster
@@ -29,7 +28,7 @@ func (s *Stopped) Follow(ctx context.Context) error {
 		s.followed = ""
 		return nil
 	}
-	present := fmt.Sprint(c.Relayed(lb.ManagerID), c.AwaitingRelay)
+	present := fmt.Sprint(c.Relayed(lb.ManagerID))
 	if present == s.followed || s.Server.Balancer().Runs() || !atomicfile.Exists(s.Server.HAProxyRun) {
 		return nil
 	}

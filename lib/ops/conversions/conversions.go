@@ -51,7 +51,6 @@ func all() []conversion {
 		{what: "sites whose shared PHP-FPM was removed, to masters of their own", run: rescueSharedPools, waits: true},
 
 		// When a server applies its profile.
-		{what: "the PROXY protocol ports of web and mail servers, which the relay replaces", where: "site/realip/realip.go Remove"},
 		{what: "files and settings of rspamd that iwx no longer writes", where: "mail/mailserver/filter.go formerFiles"},
 
 		// When the administrator asks, since customers or visitors can notice; see iwx-upgrade(7).

@@ -21,7 +21,6 @@ import (
 // Conditions returns the conditions of the cluster's mail. Call it on the manager.
 func Conditions(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
 	list := append(limitedSenders(ctx, server), MailLimits(mailserver.NearLimits(ctx, server.Root, true))...)
-	list = append(list, OpenProxy(mailserver.ProxyIsOpen(server.Root))...)
 	list = append(list, backupOnManager(server)...)
 	if sites := mailserver.Ungranted(server.Root); len(sites) > 0 {
 		list = append(list, condition.Condition{Kind: condition.KindMailGrant, State: "missing", Advice: true,

@@ -52,13 +52,3 @@ func MailLimits(loads []mail.Load) (list []condition.Condition) {
 	}
 	return list
 }
-
-// OpenProxy returns the condition of a server that cannot restrict its PROXY protocol ports. It is only a note, because
-// another firewall may close them.
-func OpenProxy(open bool) []condition.Condition {
-	if !open {
-		return nil
-	}
-	return []condition.Condition{{Kind: condition.KindMailProxy, State: "unprotected", Advice: true,
-		Detail: "without nftables, any client of the PROXY protocol ports can forge its address; install it, or close them in your firewall"}}
-}

@@ -142,7 +142,7 @@ func (j *joining) join() error {
 	request := &cluster.JoinRequest{
 		TokenID: j.token.ID.String(), Secret: j.token.Secret[:],
 		CSR:   string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
-		Facts: j.Facts, Version: suite.Version, Protocol: cluster.Protocol, Time: j.Now().UnixMilli(), Ignore: j.options.Ignore, Installs: true,
+		Facts: j.Facts, Version: suite.Version, Protocol: cluster.Protocol, Time: j.Now().UnixMilli(), Ignore: j.options.Ignore,
 	}
 	if j.Identity != nil {
 		request.NodeID, request.Start = j.Identity.NodeID, j.Identity.Start

@@ -2,7 +2,6 @@ package status
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
@@ -82,25 +81,20 @@ func (r *inspection) reportClientAddresses(setup *lb.Setup, report *lb.Report) {
 	}
 }
 
-// bypassedRelay returns the condition of a member that HAProxy reaches at its ordinary port. What the administrator has
-// chosen is only a note.
+// bypassedRelay returns the condition of a member that HAProxy reaches at its ordinary port. That is the administrator's
+// choice, and so only a note.
 func (r *inspection) bypassedRelay(m balancer.Member) (c condition.Condition, found bool) {
 	const consequence = "; rules by address that admit the manager now admit them"
 	c = condition.Condition{State: "visitors appear as the manager", Advice: true}
 	switch {
 	case !r.Config.LB.ClientAddress:
 		c.Detail = "lb.client_address is off" + consequence
-	case m.BlockedPort.Port != 0:
-		c = condition.Condition{State: "does not use its relay yet", Severity: condition.Warning, Hint: balancer.FirewallHint(m.BlockedPort)}
-		c.Detail = fmt.Sprintf("a firewall blocks port %d, so the web server still trusts the manager's X-Forwarded-For", m.BlockedPort.Port)
 	case m.Service.Policy.Check.Kind == health.HTTP: // It has that header.
 		return c, false
 	case m.Service.Policy.ServerPort != 443 || m.Service.Policy.Port != 443:
 		c.Detail = "the policy has a --server-port, but no --proxy-protocol" + consequence
 	default:
-		c.Advice, c.Severity = false, condition.Warning
-		c.Detail = "its version of iwx has no relay, and its web server does not accept their addresses" + consequence
-		c.Hint = "iwx-node upgrade {nodes}"
+		return c, false // The balancer has yet to follow a change of the settings.
 	}
 	return c, true
 }

@@ -17,12 +17,6 @@ func CheckJoin(ctx context.Context, server *local.Server, request *cluster.JoinR
 	if err != nil || last == 0 {
 		return nil, err
 	}
-	if request.Protocol < cluster.Protocol {
-		return &prereq.Check{
-			Name: prereq.NameVersion, Status: prereq.Fail,
-			Detail: "the node's version of iwx cannot follow the manager's users", Remedy: "install the manager's version there",
-		}, nil
-	}
 	if _, err := server.Store.FoldUserOrders(ctx, last); err != nil {
 		return nil, err
 	}

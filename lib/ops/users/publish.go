@@ -8,14 +8,12 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/cluster"
 	"iwx/lib/condition"
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/shareduser"
 	"iwx/lib/state"
 	"iwx/lib/sys/conf"
-	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
@@ -183,15 +181,6 @@ func (p *Publisher) publish(ctx context.Context) (state.UserReview, error) {
 
 // queue appends an order to the baseline, in as many entries as it needs, and returns the number of the last.
 func (p *Publisher) queue(ctx context.Context, order shareduser.Order, review state.UserReview) (uint64, error) {
-	nodes, err := p.Server.Store.Registrations(ctx)
-	if err != nil {
-		return 0, err
-	}
-	isOld := func(n cluster.Registration) bool { return n.Membership == cluster.Member && n.IsBehindProtocol() }
-	if old := lists.Find(nodes, isOld); old != nil {
-		return 0, fault.Hint(fault.New(fault.Failed, "the version of iwx on %s cannot follow the manager's users", old.Name),
-			"upgrade it, or turn this off: iwx-node users stop")
-	}
 	var drafts []state.Draft
 	for rest := order.Records; drafts == nil || len(rest) > 0; {
 		part := shareduser.Order{Records: rest[:min(len(rest), recordsPerOrder)]}

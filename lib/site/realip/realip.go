@@ -39,10 +39,6 @@ type Applier struct {
 	Root    string                                               // "" for the server itself
 	Pending string                                               // directory with a file for each program that has yet to reload
 	Lock    func(ctx context.Context) (unlock func(), err error) // keeps others from changing the configurations
-
-	// PrepareRelay fails if the server needs a relay that cannot run. Its programs then keep their own ports for the PROXY
-	// protocol; see former.go. It may be nil.
-	PrepareRelay func(ctx context.Context) error
 }
 
 // Check implements converge.Applier. It describes what Apply would do, or returns "" if each program of the
@@ -93,14 +89,9 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	return a.changeAll(ctx, item, &spec)
 }
 
-// Remove implements converge.Applier.
+// Remove implements converge.Applier. It has nothing to undo for an item that this version does not know.
 func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
-	if isFormer(item.Name) && a.PrepareRelay != nil {
-		if err := a.PrepareRelay(ctx); err != nil {
-			return err
-		}
-	}
-	if err := a.changeAll(ctx, item, nil); err != nil {
+	if err := a.changeAll(ctx, item, nil); err != nil && !errors.Is(err, errUnknownItem) {
 		return err
 	}
 	if err := atomicfile.Remove(a.Pending); err != nil && !errors.Is(err, syscall.ENOTEMPTY) {
@@ -165,18 +156,16 @@ func (a *Applier) isPending(item converge.Item, p program) bool {
 	return atomicfile.Exists(a.pendingFile(item, p))
 }
 
+var errUnknownItem = errors.New("this version of iwx cannot configure client addresses")
+
 // programs returns the programs that provide a service on this server.
 func (a *Applier) programs(service string) (list []program, err error) {
 	switch service {
 	case siteitem.NameLoginLimit:
 		return []program{varnish{unit.On(a.Root, nil)}}, nil
-	case "http", "https", siteitem.NameDefaultHost, siteitem.NameSelfTest, siteitem.NameBans, siteitem.NameAgentBans:
+	case "http", siteitem.NameDefaultHost, siteitem.NameSelfTest, siteitem.NameBans, siteitem.NameAgentBans:
 		for _, s := range vhost.Find(a.Root) {
-			switch {
-			case !s.Installed():
-			case service == "https":
-				list = append(list, formerWeb{Server: s})
-			default:
+			if s.Installed() {
 				list = append(list, web{s, service})
 			}
 		}
@@ -188,16 +177,6 @@ func (a *Applier) programs(service string) (list []program, err error) {
 			}
 		}
 		return list, nil
-	case "smtp", "submission", "submissions":
-		return []program{postfix{root: a.Root, service: service}}, nil
-	case "pop3", "pop3s", "imap", "imaps", "sieve":
-		return []program{dovecot{root: a.Root, service: service}}, nil
 	}
-	return nil, fault.Hint(fault.New(fault.Failed, "this version of iwx cannot configure client addresses for %s", service), "install the manager's version of iwx here")
+	return nil, fault.Hint(fault.New(fault.Failed, "%w for %s", errUnknownItem, service), "install the manager's version of iwx here")
 }
-
-// ReloadPostfix reloads the Postfix below a root directory, if it runs.
-func ReloadPostfix(ctx context.Context, root string) error { return postfix{root: root}.Reload(ctx) }
-
-// ReloadDovecot reloads the Dovecot below a root directory, if it runs.
-func ReloadDovecot(ctx context.Context, root string) error { return dovecot{root: root}.Reload(ctx) }

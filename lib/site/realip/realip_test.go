@@ -102,6 +102,9 @@ func TestUnknownService(t *testing.T) {
 	if err := a.Apply(t.Context(), item); err == nil || !strings.Contains(err.Error(), "cannot configure client addresses for gopher") {
 		t.Errorf("%v", err)
 	}
+	if err := a.Remove(t.Context(), item); err != nil {
+		t.Errorf("its removal: %v", err)
+	}
 	if change, err := a.Check(t.Context(), httpItem(t, "192.0.2.1")); change != "" || err != nil {
 		t.Errorf("%q, %v", change, err)
 	}

@@ -32,14 +32,10 @@ func (w web) changes(spec siteitem.ClientAddress) []vhost.Change {
 	case siteitem.NameSelfTest:
 		return []vhost.Change{w.SelfTest(spec.Dir)}
 	}
-	changes := []vhost.Change{w.Forwarded(spec.Balancers)}
 	if spec.CDN != nil {
-		changes[0] = w.BehindCDN(spec.Balancers, spec.CDN)
+		return []vhost.Change{w.BehindCDN(spec.Balancers, spec.CDN)}
 	}
-	if !spec.Passthrough {
-		changes = append(changes, w.WithoutPassthrough())
-	}
-	return changes
+	return []vhost.Change{w.Forwarded(spec.Balancers)}
 }
 
 func (w web) differs(_ context.Context, spec siteitem.ClientAddress) (bool, error) {

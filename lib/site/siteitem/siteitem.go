@@ -11,8 +11,7 @@ import (
 
 // The kinds of items.
 const (
-	// KindClientAddress with the name "http" tells the web server whose X-Forwarded-For to trust. Servers of version
-	// 0.2.3387, which have no relay, also get one for each other service of package lb. Package realip applies them.
+	// KindClientAddress with the name "http" tells the web server whose X-Forwarded-For to trust. Package realip applies it.
 	KindClientAddress = "client-address"
 
 	// KindSelfTest says what package selftest tests on a server.
@@ -53,24 +52,22 @@ const (
 	// NameLoginLimit exempts its Balancers from the limit on logins.
 	NameLoginLimit = "login-limit"
 
-	// NameSharedFiles keeps Apache from truncating a file that another server has changed. Version 0.2.3387 lacks it.
+	// NameSharedFiles keeps Apache from truncating a file that another server has changed.
 	NameSharedFiles = "shared-files"
 )
 
 // ClientAddress is the content of an item of KindClientAddress.
 type ClientAddress struct {
-	Listen      netip.AddrPort    `json:"listen,omitzero"`       // up to 0.2.3387: where the service expects the PROXY protocol
-	Balancers   []netip.Prefix    `json:"balancers"`             // the proxies that the service trusts
-	CDN         []netip.Prefix    `json:"cdn,omitempty"`         // of "http": the networks whose headers name the visitor and the scheme
-	Passthrough bool              `json:"passthrough,omitempty"` // of "http", up to 0.2.3387: the balancers may also connect to port 443, without decrypting
-	Secure      bool              `json:"secure,omitempty"`      // of NameDefaultHost: also at port 443
-	Dir         string            `json:"dir,omitempty"`         // of NameSelfTest: the directory of its page
-	Banned      firewall.Networks `json:"banned,omitempty"`      // of NameBans
-	Agents      []string          `json:"agents,omitempty"`      // of NameAgentBans
-	MountsNFS   bool              `json:"mounts_nfs,omitempty"`  // of NameSharedFiles
+	Balancers []netip.Prefix    `json:"balancers"`            // the proxies that the service trusts
+	CDN       []netip.Prefix    `json:"cdn,omitempty"`        // of "http": the networks whose headers name the visitor and the scheme
+	Secure    bool              `json:"secure,omitempty"`     // of NameDefaultHost: also at port 443
+	Dir       string            `json:"dir,omitempty"`        // of NameSelfTest: the directory of its page
+	Banned    firewall.Networks `json:"banned,omitempty"`     // of NameBans
+	Agents    []string          `json:"agents,omitempty"`     // of NameAgentBans
+	MountsNFS bool              `json:"mounts_nfs,omitempty"` // of NameSharedFiles
 }
 
-// ClientAddressItem returns an item of KindClientAddress. name is that of a service, or one of the names above.
+// ClientAddressItem returns an item of KindClientAddress. name is "http", or one of the names above.
 func ClientAddressItem(name string, spec ClientAddress) (converge.Item, error) {
 	return converge.Make(KindClientAddress, name, spec)
 }

@@ -14,8 +14,8 @@ const lastAddress = `(?:^|[ ,])(?|((?:[0-9]+[.]){3}[0-9]+)(?::[0-9]+)?|[[]?((?:[
 
 // BehindCDN is like Forwarded, but also takes the visitor's address and scheme from the headers of a CDN.
 //
-// Neither web server can change the scheme of a request, and one of version 0.2.3387 ignores X-Forwarded-For at port
-// 10443. The file therefore sets variables, which the sites' virtual hosts pass on to their applications.
+// Neither web server can change the scheme of a request. The file therefore sets variables, which the sites' virtual
+// hosts pass on to their applications.
 //
 // A balancer is trusted with the scheme only if it is in both lists, since others pass on the visitor's own header.
 func (s *Server) BehindCDN(balancers, cdn []netip.Prefix) Change {

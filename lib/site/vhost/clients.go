@@ -57,17 +57,6 @@ func Addresses(list []netip.Prefix) []string {
 	return text
 }
 
-// Up to version 0.2.3387, a web server accepted the PROXY protocol at port 10443 itself, by these two files. Virtual hosts
-// may still name that port and include the files, which has no effect without them. Those of sites do so as long as nodes of
-// that version can be in a cluster.
-const proxiedFile, passthroughFile = "proxied", "passthrough"
-
-// WithoutProxied returns the change that removes the listener for the PROXY protocol.
-func (s *Server) WithoutProxied() Change { return Change{Domain: proxiedFile} }
-
-// WithoutPassthrough returns the change that removes the file by which TLS virtual hosts ignore X-Forwarded-For.
-func (s *Server) WithoutPassthrough() Change { return Change{Domain: passthroughFile} }
-
 // stock returns the file of the package's virtual host at port 443, "" if there is none or it serves a site.
 func (s *Server) stock() string {
 	path := s.belowRoot(s.family.Stock)

@@ -57,7 +57,6 @@ func (s *Server) DefaultHost(checkers []netip.Prefix, secure bool) Change {
 			text += fmt.Sprintf(`server {
 	listen 443 ssl;
 	listen [::]:443 ssl;
-	include conf.d/iwx-*.listen;
 	ssl_certificate "%[1]s";
 	ssl_certificate_key "%[1]s";
 `, s.defaultCertificate()) + answer
@@ -90,7 +89,7 @@ func (s *Server) DefaultHost(checkers []netip.Prefix, secure bool) Change {
 			// Checks ask for that, and get 421 if it is not the virtual host of their handshake.
 			tls += "\tServerAlias *.*.*.*0 *.*.*.*1 *.*.*.*2 *.*.*.*3 *.*.*.*4 *.*.*.*5 *.*.*.*6 *.*.*.*7 *.*.*.*8 *.*.*.*9\n"
 		}
-		text += virtualHost("*:443 *:10443", tls)
+		text += virtualHost("*:443", tls)
 	}
 	return Change{Domain: defaultHost, Text: text}
 }
@@ -245,7 +244,6 @@ func (s *Server) nginxRefusal(names, flags, ipv4Flags string) string {
 	return fmt.Sprintf(`server {
 	listen 443 ssl%[2]s%[3]s;
 	listen [::]:443 ssl%[2]s;
-	include conf.d/iwx-*.listen;
 	server_name %[4]s;
 	ssl_certificate "%[1]s";
 	ssl_certificate_key "%[1]s";

@@ -110,10 +110,7 @@ const (
 // File returns the path of a domain's virtual host.
 func (s *Server) File(domain string) string {
 	name := filePrefix + domain + fileSuffix
-	switch {
-	case domain == proxiedFile && s.Syntax == "nginx", domain == passthroughFile:
-		name = filePrefix + domain + ".listen" // virtual hosts include it
-	case domain == proxiedFile || domain == otherNamesFile || domain == SelfTestFile:
+	if domain == otherNamesFile || domain == SelfTestFile {
 		name = "zz-iwx-" + domain + fileSuffix // after all sites
 	}
 	return filepath.Join(s.belowRoot(s.sites), name)
@@ -250,7 +247,7 @@ func (s *Server) Existing() (*webconf.Served, error) {
 
 // ours returns a function that reports whether a file is iwx's.
 func (s *Server) ours() func(file string) bool {
-	begins, last := strings.TrimSuffix(s.File(""), fileSuffix), []string{s.File(proxiedFile), s.File(otherNamesFile), s.File(SelfTestFile)}
+	begins, last := strings.TrimSuffix(s.File(""), fileSuffix), []string{s.File(otherNamesFile), s.File(SelfTestFile)}
 	return func(file string) bool {
 		name, found := strings.CutPrefix(file, begins)
 		return found && !strings.Contains(name, "/") || slices.Contains(last, file)

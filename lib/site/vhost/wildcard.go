@@ -61,7 +61,7 @@ func (s *Server) WithoutHTTPS(sites []site.Spec) (Change, error) {
 			text += s.nginxRefusal(names, "", "")
 			continue
 		}
-		text += yielding(fmt.Sprintf(`<VirtualHost *:443 *:10443>
+		text += yielding(fmt.Sprintf(`<VirtualHost *:443>
 	ServerName default.iwx.invalid
 	ServerAlias %s
 	SSLEngine on

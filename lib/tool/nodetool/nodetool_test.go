@@ -111,7 +111,7 @@ func current(id, name string) cluster.Node {
 		ID: id, Name: name, Membership: cluster.Member, Address: netip.MustParseAddr("127.0.9.3"), MachineID: id,
 		Start: 1, JoinedAt: time.Now().Add(-3*time.Hour - time.Minute), LastSeen: time.Now(), Certificate: cluster.Certificate{Serial: "c0ffee", Expires: time.Now().Add(90 * 24 * time.Hour)},
 		Facts:  host.Facts{OS: host.OS{ID: "debian", Version: "12"}, Arch: "amd64", Hostname: name},
-		Status: cluster.Status{State: "current", Version: "0.2.3387"},
+		Status: cluster.Status{State: "current", Version: "0.2.3587"},
 	}
 }
 

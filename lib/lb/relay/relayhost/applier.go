@@ -62,7 +62,7 @@ func (a Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err := item.Decode(&spec); err != nil {
 		return err
 	}
-	if err := Prepare(ctx, spec); err != nil {
+	if err := prepare(ctx, spec); err != nil {
 		return err
 	}
 	if _, err := relay.Send(ctx, a.Paths.Relay, relay.Order{}); err != nil {
@@ -102,8 +102,8 @@ func (a Applier) Remove(ctx context.Context, item converge.Item) error {
 	return errors.Join(table.Put(ctx, ""), deleteRoutes())
 }
 
-// Prepare gives the kernel the rules for a spec. It fails if the relay cannot work on this server. Repeating it is safe.
-func Prepare(ctx context.Context, spec relay.Spec) error {
+// prepare gives the kernel the rules for a spec. It fails if the relay cannot work on this server. Repeating it is safe.
+func prepare(ctx context.Context, spec relay.Spec) error {
 	if hasRules(spec) {
 		return nil
 	}

@@ -41,7 +41,7 @@ func Watch(ctx context.Context, items func() []converge.Item) error {
 			return nil
 		}
 		if spec := converge.SpecOf[relay.Spec](items(), relay.Kind); spec.Addr.IsValid() {
-			_ = Prepare(ctx, spec) // The next check of the profile reports an error.
+			_ = prepare(ctx, spec) // The next check of the profile reports an error.
 		}
 	}
 }

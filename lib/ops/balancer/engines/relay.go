@@ -35,7 +35,7 @@ func checkRelays(ctx context.Context, b *client.Balancing) error {
 	var lacking []string
 	for i := range future.Members {
 		n := &future.Members[i]
-		if n.HasRelay() && n.Network != nil && n.Network.NoNFTables && len(future.Relayed(n.ID)) > 0 {
+		if n.Network != nil && n.Network.NoNFTables && len(future.Relayed(n.ID)) > 0 {
 			lacking = append(lacking, n.Name)
 		}
 	}

@@ -36,6 +36,5 @@ func (w *LoadWatcher) Find(ctx context.Context, _ []condition.Condition) ([]cond
 		mailops.MailLimits(mailserver.NearLimits(ctx, root, false)),
 		mailops.LateMail(w.late),
 		mailops.HeldMail("", w.held, now),
-		mailops.OpenProxy(mailserver.ProxyIsOpen(root)),
 	), nil
 }

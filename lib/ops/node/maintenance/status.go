@@ -76,8 +76,8 @@ func names(services []packages.Service) string {
 
 // Report returns a node's part of its status.
 func Report(paths host.Paths) *cluster.RebootStatus {
-	s := &cluster.RebootStatus{Boot: host.BootID(), Needed: needed(paths.Root), Upgrades: true, Replaced: readFindings(paths).Replaced}
-	s.Shutdowns, s.Stopping = true, readGuard(paths).Stopping
+	s := &cluster.RebootStatus{Boot: host.BootID(), Needed: needed(paths.Root), Replaced: readFindings(paths).Replaced}
+	s.Stopping = readGuard(paths).Stopping
 	if p := Read(paths); p != nil && p.Successor != "" {
 		s.Promoting, s.Failed = p.Error == "", p.Error
 	}

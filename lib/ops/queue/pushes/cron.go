@@ -45,7 +45,7 @@ func (d *Draft) checkJobs(ctx context.Context) error {
 			leased = append(leased, item.Path)
 		}
 	}
-	if err := d.checkLeasedJobs(ctx, leased); err != nil || len(files) == 0 {
+	if err := d.checkLeasedJobs(leased); err != nil || len(files) == 0 {
 		return err
 	}
 	packaged := install.Node{Paths: d.Server.Paths}.Packaged(ctx, files)
@@ -118,22 +118,13 @@ func (d *Draft) wasPushed(name string) bool {
 }
 
 // checkLeasedJobs fails if the lease could move to a server that does not run the jobs of these files.
-func (d *Draft) checkLeasedJobs(ctx context.Context, files []string) error {
-	if files == nil {
+func (d *Draft) checkLeasedJobs(files []string) error {
+	if files == nil || d.isTracked {
 		return nil
 	}
-	if !d.isTracked {
-		err := fault.New(fault.Failed, "nothing was pushed, since any server may have to run the jobs of %s",
-			tracked.QuoteAll(files))
-		return fault.Hint(err, "push to all nodes: omit --node, --exclude and --no-baseline")
-	}
-	hasOldNode, err := d.hasOldNode(ctx)
-	if err != nil || !hasOldNode {
-		return err
-	}
-	err = fault.New(fault.Failed, "nothing was pushed, since a node with an older iwx would skip the jobs of %s",
+	err := fault.New(fault.Failed, "nothing was pushed, since any server may have to run the jobs of %s",
 		tracked.QuoteAll(files))
-	return fault.Hint(err, "upgrade the nodes first; see iwx-upgrade(7)")
+	return fault.Hint(err, "push to all nodes: omit --node, --exclude and --no-baseline")
 }
 
 // jobsFinding describes a file whose jobs would run on every server. ownShell is the SHELL that it sets for them, if any.

@@ -167,11 +167,7 @@ func readFiles(ctx context.Context, server *local.Server, o Options) (*install.R
 
 // Compare asks the nodes what the push would change there.
 func (d *Draft) Compare(ctx context.Context) ([]adhoc.Answer, error) {
-	hasOldNode, err := d.hasOldNode(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return compare(ctx, d.Batch, d.Nodes, d.Push, d.options.Timeout, hasOldNode && d.Push.HasSecrets())
+	return compare(ctx, d.Batch, d.Nodes, d.Push, d.options.Timeout, false)
 }
 
 // Prepare checks the push unless force is set, fits it in with the earlier ones, and fills the batch with its entries.
@@ -193,10 +189,7 @@ func (d *Draft) Prepare(ctx context.Context, force bool) (err error) {
 	if len(d.set.Pushes) > 0 && d.Targets.Scope == queue.ScopeMembers && !d.options.NoBaseline {
 		d.Targets.Scope = queue.ScopeBaseline
 	}
-	push, isSensitive, err := d.entryPush(ctx)
-	if err != nil {
-		return err
-	}
+	push, isSensitive := d.entryPush()
 	push.Unchanged = !d.options.isRepeat && d.isUnchanged() // A repeat may repair a node's own edit.
 	d.isTracked = d.Targets.Scope == queue.ScopeBaseline
 	if err := d.checkJobs(ctx); err != nil {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/queue/filelint"
@@ -97,22 +96,14 @@ func touchesSecrets(ctx context.Context, server *local.Server, push *queue.Push)
 }
 
 // entryPush returns the push as the log gets it, and whether its entry is sensitive. That is how secrets travel if they
-// are not tracked, or if a node is too old to fetch them.
-func (d *Draft) entryPush(ctx context.Context) (push *queue.Push, isSensitive bool, err error) {
+// are not tracked.
+func (d *Draft) entryPush() (push *queue.Push, isSensitive bool) {
 	push = new(*d.Push)
 	if !push.HasSecrets() {
-		return push, false, nil // It shares the items, so that addEntries can free their contents.
+		return push, false // It shares the items, so that addEntries can free their contents.
 	}
 	push.Items = slices.Clone(push.Items)
 	d.warnOfStoredSecret()
-	hasOldNode, err := d.hasOldNode(ctx)
-	if err != nil {
-		return nil, false, err
-	}
-	if hasOldNode && d.Targets.Scope == queue.ScopeBaseline {
-		d.Targets.Scope = queue.ScopeMembers
-		d.Remarks = append(d.Remarks, "secrets are only tracked once all nodes are upgraded; repeat this push then")
-	}
 	isSensitive = d.Targets.Scope != queue.ScopeBaseline
 	hasReceivers := len(d.Nodes) > 0
 	d.secrets.Contents = map[string][]byte{}
@@ -128,12 +119,5 @@ func (d *Draft) entryPush(ctx context.Context) (push *queue.Push, isSensitive bo
 			}
 		}
 	}
-	return push, isSensitive, nil
-}
-
-// hasOldNode reports whether a member cannot tell secrets from other files.
-func (d *Draft) hasOldNode(ctx context.Context) (bool, error) {
-	members, err := d.Server.Store.Registrations(ctx)
-	isOld := func(n cluster.Registration) bool { return n.Membership == cluster.Member && n.IsBehindProtocol() }
-	return slices.ContainsFunc(members, isOld), err
+	return push, isSensitive
 }

@@ -38,7 +38,6 @@ type needs struct {
 	isolated bool                 // one of those runs its Apache
 	cached   string               // a site with a page cache, "" for none
 	limited  string               // a site with limits, "" for none
-	pinned   string               // a site that pins the certificate of its proxy target, "" for none
 }
 
 // askLimit is how long a change waits for nodes to report what they have.
@@ -53,9 +52,6 @@ func Check(ctx context.Context, server *local.Server, web *vhost.Server, specs [
 		return nil, err
 	}
 	need.zones = zones
-	if err := need.checkProtocols(ctx, server); err != nil {
-		return nil, err
-	}
 	return need.check(ctx, server)
 }
 
@@ -74,9 +70,6 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 		}
 		if spec.InForce.OfProcesses() != (site.Limits{}) && !spec.Suspended {
 			need.limited = spec.Domain
-		}
-		if spec.ProxyTrust.Pinned != "" && !spec.Suspended {
-			need.pinned = spec.Domain
 		}
 		if spec.UsesVarnish() && (spec.Cache > 0 || spec.Shield) { // The status reports a node that cannot limit logins.
 			need.cached = spec.Domain
@@ -112,24 +105,6 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 func (need *needs) lacksVarnish(server string) error {
 	return fault.Hint(fault.New(fault.Failed, "site %s on %s: the page cache is not installed", need.cached, server),
 		"iwx-cluster-setup enable cache\nor do without it: --cache none")
-}
-
-// checkProtocols fails if the version of iwx on a node would not understand the sites.
-func (need *needs) checkProtocols(ctx context.Context, server *local.Server) error {
-	if need.pinned == "" {
-		return nil
-	}
-	nodes, err := server.Store.Registrations(ctx)
-	if err != nil {
-		return err
-	}
-	for _, n := range nodes {
-		if n.Membership == cluster.Member && n.IsBehindProtocol() {
-			err := fault.New(fault.Failed, "site %s on %s: its version of iwx cannot pin the certificate of a proxy target", need.pinned, n.Name)
-			return fault.Hint(err, "iwx-node upgrade %s", n.Name)
-		}
-	}
-	return nil
 }
 
 // checkOwn fails if a node cannot run a site's own Apache or cache its pages, by its last report.

@@ -12,8 +12,6 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/database"
 	"iwx/lib/desired"
-	"iwx/lib/lb/relay"
-	"iwx/lib/lb/relay/relayhost"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/reload"
 	"iwx/lib/site"
@@ -32,7 +30,6 @@ import (
 func Appliers(s *local.Server, now func() time.Time, turn reload.AskTurn) []desired.Applier {
 	limiter := reload.Limiter{Server: s, Now: now, Turn: turn}
 	clientAddresses := &realip.Applier{Root: s.Root, Pending: s.Clients, Lock: limiter.Exclude}
-	clientAddresses.PrepareRelay = func(ctx context.Context) error { return prepareRelay(ctx, s) }
 	standardLocalhost := localhost.StandardApplier{Link: localhost.Link{Paths: s.Paths}}
 	standardLocalhost.HasOwnData = func(ctx context.Context) (bool, error) { return hasOwnDatabases(ctx, s) }
 	list := []desired.Applier{
@@ -61,16 +58,6 @@ func hasOwnDatabases(ctx context.Context, s *local.Server) (bool, error) {
 		return false, nil
 	}
 	return slices.ContainsFunc(schemas, func(schema database.Schema) bool { return schema.Used }), err
-}
-
-// prepareRelay gives the kernel the rules for the relay, if the server's profile has one.
-func prepareRelay(ctx context.Context, s *local.Server) error {
-	saved, err := s.Store.Profile().Load(ctx)
-	spec := converge.SpecOf[relay.Spec](saved.Desired.Items, relay.Kind)
-	if err != nil || !spec.Addr.IsValid() {
-		return err
-	}
-	return relayhost.Prepare(ctx, spec)
 }
 
 // passwordApplier is the converge.Applier of siteitem.KindPasswords.

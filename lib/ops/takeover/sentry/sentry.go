@@ -53,7 +53,7 @@ type Sentry struct {
 
 // Init prepares the first report, and returns the sentry.
 func (s *Sentry) Init() *Sentry {
-	s.report = failover.Report{Health: true, Corosync: failover.ProblemOf(failover.Corosync{Root: s.Server.Root}.Usable())}
+	s.report = failover.Report{Corosync: failover.ProblemOf(failover.Corosync{Root: s.Server.Root}.Usable())}
 	return s
 }
 

@@ -1,4 +1,4 @@
-package realip
+package mailserver
 
 import (
 	"testing"
@@ -7,7 +7,7 @@ import (
 // TestReloadMissing: without mail servers, there is nothing to reload.
 func TestReloadMissing(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
-	if err := ReloadDovecot(t.Context(), t.TempDir()); err != nil {
+	if err := reloadDovecot(t.Context(), t.TempDir()); err != nil {
 		t.Error(err)
 	}
 }
