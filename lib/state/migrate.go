@@ -18,6 +18,12 @@ import (
 //go:embed migration/*.sql
 var migrations embed.FS
 
+// currentSchema is the result of all migrations on an empty file. A new state starts from it, because running them takes
+// ten times as long.
+//
+//go:embed schema.sql
+var currentSchema string
+
 // Schema is the number of the last migration.
 const Schema = 52
 
@@ -51,6 +57,12 @@ func (s *Store) migrate(ctx context.Context) error {
 			if err := t.row("PRAGMA user_version", nil, []any{&version}); err != nil || version >= Schema {
 				return err
 			}
+			if version == 0 {
+				version = Schema
+				err := t.runScript(currentSchema, version)
+				t.conn.capture.begin() // Its first rows are no change for the log.
+				return err
+			}
 			// One migration leads from the first release to the second.
 			if version++; version == 2 {
 				version = secondRelease
@@ -59,8 +71,7 @@ func (s *Store) migrate(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			// A script is many statements, which cannot be prepared as one.
-			_, err = t.conn.raw.ExecContext(t.ctx, fmt.Sprintf("%s;\nPRAGMA user_version = %d", script, version))
+			err = t.runScript(string(script), version)
 			if err == nil && version == 26 {
 				err = t.recordFormerSites()
 			}
@@ -90,6 +101,12 @@ func (s *Store) migrate(ctx context.Context) error {
 	// closes the file does it.
 	_, err = s.pool.ExecContext(ctx, "PRAGMA wal_checkpoint(TRUNCATE)")
 	return s.explainWrite(err)
+}
+
+// runScript runs the statements that lead to a schema, and records its number. They cannot be prepared as one.
+func (t *tx) runScript(script string, schema int) error {
+	_, err := t.conn.raw.ExecContext(t.ctx, fmt.Sprintf("%s;\nPRAGMA user_version = %d", script, schema))
+	return err
 }
 
 // Checkpoint copies the WAL into the database file, as far as readers allow

@@ -4,7 +4,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -12,16 +11,19 @@ import (
 
 var update = flag.Bool("update", false, "rewrite schema.sql")
 
-// TestSchemaFile keeps schema.sql current. Nothing reads that file but people.
+// TestSchemaFile keeps schema.sql, from which new states are created, equal to the result of the migrations.
 func TestSchemaFile(t *testing.T) {
 	t.Parallel()
-	s, err := Create(t.Context(), filepath.Join(t.TempDir(), "state.db"))
+	s, err := Open(t.Context(), firstRelease(t, ""))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	statements, err := getAll(t.Context(), s, func(text *string) []any { return []any{text} },
-		`SELECT sql FROM sqlite_schema WHERE sql NOT NULL AND name NOT LIKE 'sqlite_%' ORDER BY tbl_name, type <> 'table', name`)
+
+	// Tables, indexes and triggers keep their order, since SQLite goes by it when it chooses an index or cascades.
+	statements, err := getAll(t.Context(), s, column[string], `
+		SELECT part.sql FROM sqlite_schema part JOIN sqlite_schema owner ON owner.name = part.tbl_name
+		WHERE part.sql NOT NULL AND part.name NOT LIKE 'sqlite_%' ORDER BY owner.rowid, part.type <> 'table', part.rowid`)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,6 +36,7 @@ func TestSchemaFile(t *testing.T) {
 		}
 		want += statement + ";\n"
 	}
+	want += "\n" + dumpRows(t, s)
 	if *update {
 		if err := os.WriteFile("schema.sql", []byte(want), 0o644); err != nil {
 			t.Fatal(err)
@@ -42,6 +45,29 @@ func TestSchemaFile(t *testing.T) {
 	if got, err := os.ReadFile("schema.sql"); string(got) != want {
 		t.Errorf("schema.sql is out of date (%v); run: go test ./lib/state -run SchemaFile -update", err)
 	}
+}
+
+// dumpRows returns an INSERT statement for each row of a state.
+func dumpRows(t *testing.T, s *Store) (dump string) {
+	t.Helper()
+	queries, err := getAll(t.Context(), s, column[string], `
+		SELECT format('SELECT ''INSERT INTO %s VALUES ('' || %s || '');'' FROM %s',
+			owner.name, group_concat(format('quote("%w")', field.name), ' || '', '' || ' ORDER BY field.cid), owner.name)
+		FROM sqlite_schema owner JOIN pragma_table_info(owner.name) field
+		WHERE owner.type = 'table' AND owner.name NOT LIKE 'sqlite_%' GROUP BY owner.name`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, query := range queries {
+		statements, err := getAll(t.Context(), s, column[string], query)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, statement := range statements {
+			dump += statement + "\n"
+		}
+	}
+	return dump
 }
 
 // oneColumnPerLine reformats a CREATE TABLE statement. SQLite splices added columns into its text, which leaves
