@@ -38,7 +38,11 @@ func named(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Check(os.MkdirAll(filepath.Dir(path), 0o755))
 		ts.Check(os.WriteFile(path, []byte(strings.NewReplacer("ROOT", root, "ADDR", addr).Replace(text)), 0o644))
 	}
-	// named listens at addresses that an interface has.
+	// named only listens on addresses that an interface has. The kernel would then also use this one as the source of
+	// all connections to it, so a route that comes first keeps 127.0.0.1, as on a server without named.
+	route := []string{"local", addr, "dev", "lo", "src", "127.0.0.1"}
+	ts.Check(exec.Command("ip", append([]string{"route", "replace"}, route...)...).Run())
+	ts.Defer(func() { exec.Command("ip", append([]string{"route", "del"}, route...)...).Run() })
 	ts.Check(exec.Command("ip", "address", "replace", addr+"/32", "dev", "lo").Run())
 	ts.Defer(func() { exec.Command("ip", "address", "del", addr+"/32", "dev", "lo").Run() })
 	cmd := exec.Command("named", "-4", "-g", "-c", filepath.Join(root, "etc/bind/named.conf"))
