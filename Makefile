@@ -17,8 +17,10 @@ LDFLAGS := -s -w $(VERSION:%=-X iwx/lib/sys/suite.Version=%)
 NFPM    := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.1
 export CGO_ENABLED ?= 0
 
-# The same flags for every build: with different ones, Go compiles every package again.
-export GOFLAGS ?= -trimpath -buildvcs=false
+# The same flags for every build, whatever else GOFLAGS has: with different ones, Go compiles every package again, and
+# without -trimpath it also does so in each clone.
+override GOFLAGS := $(filter-out -trimpath -buildvcs=%,$(GOFLAGS)) -trimpath -buildvcs=false
+export GOFLAGS
 
 # All times in the packages, and the date of the manual: the same commit gives the same bytes.
 export SOURCE_DATE_EPOCH ?= $(shell test -e .git && git log -1 --format=%ct 2>/dev/null || date -r packaging/changelog +%s)
@@ -26,7 +28,7 @@ export SOURCE_DATE_EPOCH ?= $(shell test -e .git && git log -1 --format=%ct 2>/d
 .PHONY: build prepare check check-services repeat check-all check-lab check-lab-bare vet staticcheck test test-slow race race-all histories bench bench-hostile bench-large bench-backups bench-migration bench-mail bench-lb bench-quick quick-queue quick-lb demo demo-svg lab lab-upgrade smoke lab-shell metrics install install-el packages repo dist later clean
 
 build:
-	$(GO) build -trimpath -buildvcs=false -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/...
+	$(GO) build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/...
 
 # The compiler, the linker and the analysers spend much of their time collecting garbage. Trade some memory for that.
 LESS_GC := GOGC=400 GOMEMLIMIT=2GiB
