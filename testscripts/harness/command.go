@@ -55,7 +55,7 @@ func until(ts *testscript.TestScript, what string, done func() bool) {
 		if waited > testenv.Wait() {
 			ts.Fatalf("not within %v: %s", testenv.Wait(), what)
 		}
-		time.Sleep(min(20*time.Millisecond+waited/5, 500*time.Millisecond))
+		time.Sleep(min(20*time.Millisecond+waited/2, 500*time.Millisecond))
 	}
 }
 

@@ -60,6 +60,7 @@
 //	! rspamd ROOT        end the milter that accepts all mail there in its place, so that rspamd is down
 //	formerimap ROOT ADDR SETTINGS  start an IMAP server to import from
 //	mariadbd ROOT ADDR [OPTION...]  start an empty MariaDB
+//	exec mariadb-data DIR  create the data directory for a MariaDB that the script starts itself
 //	database-ip ADDR ROOT ADDR...  pass connections for MariaDB on to whichever of these servers is the manager
 //	mysqld ROOT ADDR [OPTION...]  start an empty MySQL from $IWX_MYSQL, as a managed service; see mariadb.go
 //	postsrsd ROOT ADDR   start a postsrsd likewise

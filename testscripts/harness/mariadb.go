@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -9,6 +10,8 @@ import (
 	"slices"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"iwx/lib/sys/flock"
 )
 
 // mariadbd is the command "mariadbd ROOT ADDR". It starts an empty MariaDB with its socket below ROOT.
@@ -20,13 +23,76 @@ func mariadbd(ts *testscript.TestScript, neg bool, args []string) {
 	socket := filepath.Join(root, "run/mysqld/mysqld.sock")
 	ts.Check(os.MkdirAll(filepath.Dir(socket), 0o755))
 	ts.Check(openUp(root)) // Dumps are loaded by an unprivileged client.
+	data := filepath.Join(root, "mariadb")
+	ts.Check(ts.Exec("mariadb-data", data))
 	// A starting server deletes all temporary tables in its tmpdir, including those of other servers.
-	options := []string{"--no-defaults", "--user=root", "--datadir=" + filepath.Join(root, "mariadb"), "--tmpdir=" + filepath.Dir(socket), "--skip-name-resolve",
-		"--innodb-buffer-pool-size=16M", "--innodb-log-file-size=8M", "--innodb-flush-log-at-trx-commit=0", "--debug-no-sync"}
-	if out, err := exec.Command("mariadb-install-db", append(options, "--auth-root-authentication-method=socket", "--skip-test-db")...).CombinedOutput(); err != nil {
-		ts.Fatalf("mariadb-install-db: %v\n%s", err, out)
+	options := append(smallMariaDB(), "--datadir="+data, "--tmpdir="+filepath.Dir(socket))
+	options = append(options, args[2:]...)
+	options = append(options, "--skip-ssl", "--socket="+socket, "--bind-address="+args[1])
+	service(ts, root, socket, exec.Command("mariadbd", options...))
+}
+
+// smallMariaDB returns the options of a server that is cheap to run.
+func smallMariaDB() []string {
+	return []string{
+		"--no-defaults", "--user=root", "--skip-name-resolve", "--innodb-buffer-pool-size=16M", "--innodb-log-file-size=8M",
+		"--innodb-flush-log-at-trx-commit=0", "--debug-no-sync",
 	}
-	service(ts, root, socket, exec.Command("mariadbd", append(append(options, args[2:]...), "--skip-ssl", "--socket="+socket, "--bind-address="+args[1])...))
+}
+
+// mariadbData is the program "mariadb-data DIR". It creates the data directory of a new MariaDB that runs as root.
+func mariadbData() {
+	if err := copyNewData(os.Args[1]); err != nil {
+		fmt.Fprintln(os.Stderr, "mariadb-data:", err)
+		os.Exit(1)
+	}
+}
+
+// copyNewData copies a template beside the tools, which the first script of an area installs.
+func copyNewData(dir string) error {
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	template := filepath.Join(filepath.Dir(program), "mariadb-template")
+	if err := installOnce(template); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
+		return err
+	}
+	return runQuietly("cp", "-aT", template, dir)
+}
+
+// installOnce runs mariadb-install-db, unless the directory exists. Other scripts wait for it.
+func installOnce(template string) error {
+	lock, err := flock.File(template+".lock", flock.Lock)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if _, err := os.Stat(template); err == nil {
+		return nil
+	}
+	scratch, err := os.MkdirTemp(filepath.Dir(template), "mariadb")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(scratch)
+	data := filepath.Join(scratch, "data")
+	options := append(smallMariaDB(), "--datadir="+data, "--tmpdir="+scratch, "--auth-root-authentication-method=socket", "--skip-test-db")
+	if err := runQuietly("mariadb-install-db", options...); err != nil {
+		return err
+	}
+	return os.Rename(data, template)
+}
+
+// runQuietly runs a program, and returns its output as part of the error.
+func runQuietly(program string, args ...string) error {
+	if out, err := exec.Command(program, args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w\n%s", program, err, out)
+	}
+	return nil
 }
 
 // databaseIP is the command "database-ip ADDR ROOT ADDR [ROOT ADDR...]". It stands in for a quorum IP that moves, by

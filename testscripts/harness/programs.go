@@ -82,6 +82,7 @@ func Main(m *testing.M) {
 			os.Exit(1)
 		}
 	}
+	commands["mariadb-data"] = mariadbData
 	commands["visit"] = visit
 	commands["ask"] = ask
 	commands["resolve"] = resolve
