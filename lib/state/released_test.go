@@ -17,7 +17,7 @@ import (
 // files in testdata, with the commands in testdata/README.
 func TestMigrateEveryRelease(t *testing.T) {
 	t.Parallel()
-	for _, schema := range []int{21, 24, 33, 46, 52} {
+	for _, schema := range []int{1, 21, 24, 29, 33, 38, 42, 46, 52} {
 		t.Run(fmt.Sprint(schema), func(t *testing.T) {
 			path := releasedState(t, schema)
 			version, before := inspectState(t, path)
