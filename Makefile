@@ -25,7 +25,7 @@ export GOFLAGS
 # All times in the packages, and the date of the manual: the same commit gives the same bytes.
 export SOURCE_DATE_EPOCH ?= $(shell test -e .git && git log -1 --format=%ct 2>/dev/null || date -r packaging/changelog +%s)
 
-.PHONY: build prepare check check-services repeat check-all check-lab check-lab-bare vet staticcheck test test-slow race race-all histories bench bench-hostile bench-large bench-backups bench-migration bench-mail bench-lb bench-quick quick-queue quick-lb demo demo-svg lab lab-upgrade smoke lab-shell metrics install install-el packages repo dist later clean
+.PHONY: build prepare check check-services repeat check-all check-lab check-lab-bare vet staticcheck test test-slow race race-all histories bench bench-hostile bench-large bench-backups bench-migration bench-mail bench-lb bench-quick quick-queue quick-lb demo demo-svg lab lab-image lab-upgrade smoke lab-shell metrics install install-el packages repo dist later clean
 
 build:
 	$(GO) build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/...
@@ -165,6 +165,11 @@ CHOSEN = $(shell ls $(SCRIPTS) | sed -n 's/\.txtar$$//p' | grep -E '$(RUN)')
 lab: packages $(if $(filter mail packages upgrade wordpress,$(CHOSEN)),later)
 	./testscripts/run/prepare lab $(RELEASE)
 	$(LAB) -scripts '$(SCRIPTS)' -release '$(RELEASE)' -run '$(RUN)' $(JOBS:%=-jobs %) $(LEDGER:%=-ledger %)
+
+# Installs what the tests need, and builds the servers' disk image ahead of its first use.
+lab-image:
+	./testscripts/run/prepare lab $(RELEASE)
+	$(LAB) -release '$(RELEASE)' -image
 
 # A cluster is upgraded from Debian 12 to 13. That takes half an hour with KERNEL=testing, and else
 # hours: packages are installed slowly in user mode.

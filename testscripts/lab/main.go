@@ -43,6 +43,7 @@ type options struct {
 	jobs        int
 	keep        bool
 	shell       bool
+	onlyImage   bool
 	verbose     bool
 }
 
@@ -71,6 +72,7 @@ func parse(args []string) (options, error) {
 	f.IntVar(&o.jobs, "jobs", 1, "run this `number` of scripts at a time, each with servers of its own")
 	f.BoolVar(&o.keep, "keep", false, "after a failed script, leave the servers running and wait for an interrupt")
 	f.BoolVar(&o.shell, "shell", false, "set up a cluster of manager, web1 and web2, and run a shell in its network")
+	f.BoolVar(&o.onlyImage, "image", false, "only build the disk image, unless it exists")
 	f.BoolVar(&o.verbose, "v", false, "print every command of the scripts")
 	if err := f.Parse(args); err != nil {
 		return o, err
@@ -116,6 +118,10 @@ func run(args []string) error {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
+	if o.onlyImage {
+		_, _, err := ImageOf(ctx, o.system) // Its lock ends with this process.
+		return err
+	}
 	var scripts []string
 	if !o.shell {
 		if scripts, err = Scripts(o.scripts, regexp.MustCompile(o.run)); err != nil {
