@@ -18,7 +18,6 @@ httpd_t nfs_t dir add_name create getattr open read remove_name rename reparent 
 httpd_t nfs_t file append create execute execute_no_trans getattr link lock map open read rename setattr unlink write
 httpd_t httpd_sys_rw_content_t file execute execute_no_trans map
 httpd_t nfs_t lnk_file create getattr read rename unlink
-httpd_t pki_kra_port_t tcp_socket name_bind
 httpd_t httpd_t process setrlimit
 unconfined_service_t httpd_t process transition
 httpd_t unconfined_service_t unix_stream_socket accept connectto
@@ -26,8 +25,6 @@ httpd_t unconfined_service_t fifo_file open write
 init_t haproxy_t process2 nnp_transition
 haproxy_t smtp_port_t tcp_socket name_bind name_connect
 haproxy_t node_t tcp_socket node_bind
-dovecot_t nmea_port_t tcp_socket name_bind
-dovecot_t unreserved_port_t tcp_socket name_bind
 dovecot_t dovecot_etc_t file execute execute_no_trans
 dovecot_t dovecot_deliver_exec_t file execute execute_no_trans getattr map open read
 dovecot_t postfix_spool_t sock_file getattr write
