@@ -31,7 +31,9 @@ func TestScriptlets(t *testing.T) {
 	source, bin := filepath.Join(dir, "source"), standIns(t)
 	run(t, "make", "-s", "-o", "build", "packages", "VERSION=0.1.9999", "BIN="+bin, "DIST="+filepath.Join(dir, "new"))
 	run(t, "sh", "-euc", `mkdir "$0"; git archive "$1" | tar -x -C "$0"`, source, released)
-	run(t, "make", "-s", "-C", source, "-o", "build", "packages", "VERSION=0.1.1", "BIN="+bin, "DIST="+filepath.Join(dir, "old"))
+	nfpm := strings.TrimSpace(run(t, "sed", "-n", "s/^NFPM *:= //p", "Makefile")) // Its own version would have to be built too.
+	run(t, "make", "-s", "-C", source, "-o", "build", "packages", "NFPM="+nfpm, "VERSION=0.1.1", "BIN="+bin,
+		"DIST="+filepath.Join(dir, "old"))
 	apart(t, dir)
 }
 
