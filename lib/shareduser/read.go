@@ -1,7 +1,6 @@
 package shareduser
 
 import (
-	"fmt"
 	"os"
 	"path"
 	"slices"
@@ -44,31 +43,6 @@ func (s *Scope) includes(root, name string, uid uint32, home string) bool {
 
 func (s *Scope) isOnShare(name string) bool {
 	return slices.ContainsFunc(s.Shares, func(share string) bool { return host.Within(name, share) })
-}
-
-// Damage says why a change that was read from these files cannot be trusted, or returns "". A typo or a lost file must not
-// delete or lock a user everywhere.
-func (f *Files) Damage(change Record) string {
-	t := f.passwd
-	if change.Kind == Group {
-		t = f.group
-	}
-	fields := t.get(change.Name)
-	_, hasID := number(fields, 2)
-	_, hasGID := number(fields, 3)
-	switch {
-	case f.passwd.lacksRoot() != "" && change.Deleted && !change.Kept:
-		return f.passwd.lacksRoot()
-	case f.group.lacksRoot() != "":
-		return f.group.lacksRoot()
-	case fields == nil:
-		return ""
-	case !hasID, change.Kind == User && (len(fields) != 7 || !hasGID):
-		return fmt.Sprintf("the line of %s in %s is malformed", change.Name, t.path)
-	case change.Kind == User && fields[1] == "x" && f.shadow.get(change.Name) == nil:
-		return f.shadow.lacksRoot()
-	}
-	return ""
 }
 
 // Records returns the shared users and their groups, by key. It leaves out the users in except. A group in former

@@ -223,17 +223,17 @@ func TestFollow(t *testing.T) {
 func TestDamage(t *testing.T) {
 	deletion := Record{Kind: User, Name: "carl", Deleted: true}
 	for passwd, want := range map[string]string{
-		"":                                    "",
-		"carl:x:15o0:1500::/srv/carl:/bin/sh": "is malformed",
-		"carl:x:1500:1500::/srv/carl":         "is malformed",
+		"":                                      "",
+		"carl:x:15o0:1500::/srv/carl:/bin/sh\n": "is malformed",
+		"carl:x:1500:1500::/srv/carl\n":         "is malformed",
 	} {
-		got := open(t, t.TempDir(), accounts{passwd: passwd, group: "root:x:0:\n"}).Damage(deletion)
+		got := open(t, t.TempDir(), accounts{passwd: passwd, group: "root:x:0:\n"}).Damage(deletion, Record{Name: "carl"})
 		if (got == "") != (want == "") || !strings.HasSuffix(got, want) {
 			t.Errorf("%q: %q", passwd, got)
 		}
 	}
 	for file, emptied := range map[string]accounts{"shadow": {carl, "", "root:x:0:\n"}, "group": {carl, "carl:hash:1::::::\n", ""}} {
-		got := open(t, t.TempDir(), emptied).Damage(Record{Kind: User, Name: "carl"})
+		got := open(t, t.TempDir(), emptied).Damage(Record{Kind: User, Name: "carl"}, Record{Name: "carl"})
 		if !strings.HasSuffix(got, file+" has no line for root") {
 			t.Errorf("with an empty %s: %q", file, got)
 		}

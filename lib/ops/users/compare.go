@@ -11,13 +11,22 @@ import (
 	"iwx/lib/sys/lists"
 )
 
+// maxDeletions is how many users may disappear at once without the administrator's confirmation.
+const maxDeletions = 5
+
 // comparison is how the manager's accounts differ from what it has queued.
 type comparison struct {
 	records map[string]shareduser.Record // the accounts, by key
-	changes []shareduser.Record          // those that may be queued
+	changes []shareduser.Record          // those that may be queued, unless isBlocked
 	doubts  []shareduser.Record          // those that are held back until the administrator decides
 	damaged []string                     // the keys of those whose lines cannot be read
 	review  state.UserReview
+}
+
+// isBlocked reports whether all changes have to wait. While any account is in doubt, a new user may have the UID of one
+// that this server has lost.
+func (c *comparison) isBlocked() bool {
+	return c.review.Damage != nil || c.review.Unconfirmed != nil || c.review.Discarded
 }
 
 // load brings p.published up to date.
@@ -42,7 +51,7 @@ func (p *Publisher) load(ctx context.Context) error {
 }
 
 // compare reads the accounts. In a new epoch, this may be another server or an older disk, so whatever differs then is
-// held back. With onlyChanges, the result may lack the field records.
+// held back. So are many deletions at once. With onlyChanges, the result may lack the field records.
 func (p *Publisher) compare(ctx context.Context, before state.UserReview, onlyChanges bool) (*comparison, error) {
 	if err := p.load(ctx); err != nil {
 		return nil, err
@@ -66,11 +75,12 @@ func (p *Publisher) compare(ctx context.Context, before state.UserReview, onlyCh
 		Stamp: stamp, Epoch: epoch, Scope: before.Scope, Discarded: before.Discarded, Discards: before.Discards,
 	}}
 	seen := p.seen
-	isInStep := p.seenStamp == before.Stamp && before.Epoch == epoch && before.Damage == nil && !before.Discarded
+	isInStep := p.seenStamp == before.Stamp && before.Epoch == epoch &&
+		before.Damage == nil && before.Unconfirmed == nil && !before.Discarded
 	p.seen, p.seenStamp = files, stamp
 	if onlyChanges && seen != nil && isInStep {
 		if changes, isAll := p.passwordChanges(files, seen, key, before.Held); isAll {
-			c.changes, c.review.Held, c.review.Unconfirmed = changes, before.Held, before.Unconfirmed
+			c.changes, c.review.Held = changes, before.Held
 			return c, nil
 		}
 	}
@@ -81,9 +91,11 @@ func (p *Publisher) compare(ctx context.Context, before state.UserReview, onlyCh
 	}
 	c.records = files.Records(*before.Scope, key, siteUsers, p.published)
 	wasHeld, isTakenOver := lists.Set(before.Held), max(before.Epoch, 1) != epoch && len(p.published) > 0
-	for _, change := range differences(p.published, c.records, files, siteUsers) {
-		_, isKnown := p.published[change.Key()]
-		if damage := files.Damage(change); isKnown && damage != "" {
+	changes := differences(p.published, c.records, files, siteUsers)
+	areManyGone := countGone(changes, files) > maxDeletions
+	for _, change := range changes {
+		former, isKnown := p.published[change.Key()]
+		if damage := files.Damage(change, former); damage != "" {
 			c.damaged = append(c.damaged, change.Key())
 			c.review.Damage = append(c.review.Damage, damage)
 			if isTakenOver || wasHeld[change.Key()] {
@@ -91,7 +103,8 @@ func (p *Publisher) compare(ctx context.Context, before state.UserReview, onlyCh
 			}
 			continue
 		}
-		if !isTakenOver && !wasHeld[change.Key()] && !(before.Discarded && isKnown) {
+		isInDoubt := isTakenOver || wasHeld[change.Key()] || before.Discarded && isKnown || areManyGone && change.Deleted
+		if !isInDoubt {
 			c.changes = append(c.changes, change)
 			continue
 		}
@@ -104,6 +117,17 @@ func (p *Publisher) compare(ctx context.Context, before state.UserReview, onlyCh
 	}
 	c.review.Damage = slices.Compact(c.review.Damage)
 	return c, nil
+}
+
+// countGone counts the changes that delete a user who is no longer in the files.
+func countGone(changes []shareduser.Record, files *shareduser.Files) int {
+	count := 0
+	for _, change := range changes {
+		if _, exists := files.ID(change.Kind, change.Name); change.Kind == shareduser.User && !exists {
+			count++
+		}
+	}
+	return count
 }
 
 // passwordChanges returns the changes since the files were seen, and whether it has found all of them. It only finds those

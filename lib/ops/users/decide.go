@@ -57,7 +57,7 @@ func (p *Publisher) reviewIntact(ctx context.Context) (*comparison, error) {
 		return nil, err
 	}
 	if found.damaged != nil {
-		return nil, fault.Hint(fault.New(fault.Failed, "cannot push the users: %s", found.review.Damage[0]), "pwck")
+		return nil, fault.Hint(fault.New(fault.Failed, "cannot push the users: %s", found.review.Damage[0]), "%s", damageRemedy)
 	}
 	return found, nil
 }

@@ -33,6 +33,8 @@ const (
 	runGrace = 5 * time.Second
 )
 
+const damageRemedy = "restore the file, perhaps from its last copy, such as /etc/passwd-; or correct it with pwck or grpck"
+
 // Publisher queues the changes of the manager's users.
 type Publisher struct {
 	Server *local.Server
@@ -85,13 +87,15 @@ func (p *Publisher) Find(ctx context.Context, last []condition.Condition) ([]con
 		})
 	}
 	if review.Damage != nil {
-		add("damaged", "some users do not follow: "+human.JoinAtMost(review.Damage, 3), "pwck")
+		add("damaged", "no change of a user reaches the nodes: "+human.JoinAtMost(review.Damage, 3), damageRemedy)
 	}
 	if review.Discarded {
-		add("unconfirmed", "entries of the nodes were discarded, so this manager holds back all changes of existing users",
+		add("unconfirmed", "entries of the nodes were discarded, so this manager holds back all changes of users",
 			"check the users and passwords on this server, then run: iwx-node users push")
 	} else if review.Unconfirmed != nil {
-		add("unconfirmed", "this manager may be behind, so it holds back the changes of "+human.JoinAtMost(review.Unconfirmed, 5),
+		names := human.JoinAtMost(review.Unconfirmed, 5)
+		add("unconfirmed", "this manager may be behind or have lost users, so it holds back the changes of "+names+
+			"; all other users wait too",
 			"iwx-node users push --dry-run\nif the nodes are right: iwx-node users pull\nif this server is: iwx-node users push")
 	}
 	return list, nil
@@ -165,6 +169,9 @@ func (p *Publisher) publish(ctx context.Context) (state.UserReview, error) {
 	found, err := p.compare(ctx, review, true)
 	if err != nil {
 		return review, err
+	}
+	if found.isBlocked() {
+		found.changes = nil
 	}
 	if found.changes != nil && p.Server.Store.MayAppend(ctx) != nil {
 		found.review.Stamp, found.changes = "", nil // They follow once the nodes are back, which has its own condition.

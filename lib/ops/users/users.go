@@ -2,7 +2,7 @@
 //
 // The manager's accounts are the source. A Publisher queues their changes as entries of the baseline, which have only
 // keyed digests of the password hashes. A node fetches the hashes when it runs Apply, and its Keeper repairs what is
-// changed there later. A manager that may be behind holds back the users in which it differs, until Push or Pull.
+// changed there later. A manager that may be behind, or whose files look damaged, holds back all changes.
 package users
 
 import (
