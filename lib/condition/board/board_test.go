@@ -11,8 +11,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"iwx/lib/condition"
 	"iwx/lib/sys/lists"
+	"iwx/lib/sys/testenv"
 )
 
 var (
@@ -158,4 +161,29 @@ func TestCopyThatCannotBeWritten(t *testing.T) {
 	if got := describe(b.Conditions()); got != "disk nearly full" || b.Review(t.Context()) == nil {
 		t.Errorf("the board has %q, or does not report the error", got)
 	}
+}
+
+// TestCopyOnAFullDisk has a problem begin after the run directory has filled up.
+func TestCopyOnAFullDisk(t *testing.T) {
+	testenv.NeedRoot(t)
+	dir := t.TempDir()
+	if err := unix.Mount("none", dir, "tmpfs", 0, "size=64k"); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
+	b := newBoard(filepath.Join(dir, "board"))
+	expect(t, b, "")
+	filler := filepath.Join(dir, "filler")
+	if err := os.WriteFile(filler, make([]byte, 1<<20), 0o600); !errors.Is(err, unix.ENOSPC) {
+		t.Fatalf("filling the disk ends with %v", err)
+	}
+
+	b.Set("services", []condition.Condition{downService})
+	if list, err := Read(b.path); err == nil || !strings.Contains(err.Error(), "cannot save its conditions") {
+		t.Errorf("the copy has %q, %v", describe(list), err)
+	}
+	if err := os.Remove(filler); err != nil {
+		t.Fatal(err)
+	}
+	expect(t, b, "service down")
 }

@@ -3,6 +3,8 @@ package board
 import (
 	"encoding/json"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 
 	"iwx/lib/condition"
@@ -27,8 +29,12 @@ func flatten(sections []section) (list []condition.Condition) {
 	return list
 }
 
-// Read returns the conditions in the copy of a board. The file does not exist while there are none.
+// Read returns the conditions in the copy of a board. The file does not exist before the first daemon has started.
 func Read(path string) ([]condition.Condition, error) {
+	if info, err := os.Stat(path); err == nil && info.Size() == 0 {
+		return nil, fault.Hint(fmt.Errorf("the daemon cannot save its conditions in %s", path),
+			"check whether that file system is full: df %[1]s; df -i %[1]s", filepath.Dir(path))
+	}
 	sections, err := readSections(path)
 	if err != nil {
 		return nil, fault.Hint(fmt.Errorf("read the daemon's conditions from %s: %w", path, err),
@@ -45,17 +51,19 @@ func readSections(path string) (sections []section, err error) {
 	return sections, nil
 }
 
-// writeSections makes the file have these sections, and leaves it alone if it does.
+// writeSections makes the file have these sections, and leaves it alone if it does. If that fails, it empties the file,
+// which needs no space, so that nobody takes the earlier content for the present one.
 func writeSections(path string, sections []section) error {
-	if len(sections) == 0 {
-		return atomicfile.Remove(path)
-	}
-	data, err := json.Marshal(sections)
+	data, err := json.Marshal(append([]section{}, sections...))
 	if err != nil {
 		return err
 	}
 	if stored, _ := atomicfile.ReadText(path); stored == string(data) {
 		return nil
 	}
-	return atomicfile.Write(path, data, 0o600)
+	if err := atomicfile.Write(path, data, 0o600); err != nil {
+		_ = os.WriteFile(path, nil, 0o600) // The first error is the one to report.
+		return err
+	}
+	return nil
 }
