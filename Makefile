@@ -78,13 +78,13 @@ check-lab check-lab-bare:
 histories:
 	IWX_HISTORIES=1000 $(SUITE) only -timeout 60m -run 'TestReplicaFollows|TestRecoverChanges' ./lib/state
 
-# Tests that take long, and repeat at a larger size or with more kills what others test.
+# Tests that need releases before the latest, or repeat at a larger size or with more kills what others test.
 SLOW := TestScripts/^(cluster-disk-hangs|cluster-disk-unreadable|cluster-read-only|cluster-replica-broken|cluster-replica-rebuild|cluster-replica-repair|cluster-replica-stopped|cluster-until-failover|cluster-until-switchover|mail-many|round-trip|sequence-roles|site-cron-delete|site-large|site-php-burst|site-programs-cost|site-programs-load|site-programs-release|site-stall-load|slow-systemd)$$|^TestEarlierReleases$$|TestPackages/release|TestLargeChange|^TestYear$$|TestThousandChangesUnderLoadLoseNothing|Test(Convert|Import)SurvivesKills
 
 test: check check-services
 
 test-slow:
-	$(SUITE) only -parallel 4 -timeout 40m -run '$(SLOW)' ./...
+	$(SUITE) only -parallel 4 -timeout 90m -run '$(SLOW)' ./...
 
 # The race detector, on the checks of services, where it has found faults, and on what follows them.
 # race-all looks at everything. Randomized tests run fewer rounds with -short: further

@@ -138,7 +138,7 @@ func (r *report) summarize(w io.Writer) {
 	}
 	fmt.Fprintf(w, "%d passed, %d failed, %d skipped\n", len(r.passed), len(r.failed), len(r.skipped))
 	if r.quick {
-		fmt.Fprintln(w, "make check-services (as root) adds the skipped tests: real servers, earlier releases and long runs")
+		fmt.Fprintln(w, "make check-services (as root) adds the skipped tests: real servers, the latest release and long runs")
 	}
 }
 
