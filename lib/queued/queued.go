@@ -137,6 +137,7 @@ func begin(c *cli.Context, s *local.Server) (*daemonBase, error) {
 	if d.lock, err = daemon.Lock(s.DaemonLock, local.DaemonUnit); err != nil {
 		return nil, err
 	}
+	_ = s.Board.Adopt() // The duty "board" tries again, and reports the error.
 	if d.waker, err = daemon.Listen(s.Run); err != nil {
 		d.lock.Close()
 		return nil, err

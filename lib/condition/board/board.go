@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"iwx/lib/condition"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
@@ -128,12 +129,25 @@ func (b *Board) Conditions() []condition.Condition {
 	return flatten(b.shown)
 }
 
-// Review notices what changes by the mere passing of time, such as a watcher that hangs. It also repairs the tools' copy.
+// Review notices what changes by the mere passing of time, such as a watcher that hangs. It also repairs the tools' copy,
+// and marks that as current.
 func (b *Board) Review(context.Context) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.publish()
-	return writeSections(b.path, b.shown)
+	if err := writeSections(b.path, b.shown); err != nil {
+		return err
+	}
+	return touch(b.path)
+}
+
+// Adopt marks the previous daemon's copy as current, or creates an empty one. A daemon calls it before the tools can see
+// that it runs.
+func (b *Board) Adopt() error {
+	if atomicfile.IsMissing(b.path) {
+		return writeSections(b.path, nil)
+	}
+	return touch(b.path)
 }
 
 // publish brings shown up to date, and passes a change on. The caller holds b.mu.

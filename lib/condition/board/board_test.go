@@ -187,3 +187,22 @@ func TestCopyOnAFullDisk(t *testing.T) {
 	}
 	expect(t, b, "service down")
 }
+
+func TestCheckCurrent(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "conditions.json")
+	if CheckCurrent(path) == nil {
+		t.Error("a missing copy is current")
+	}
+	b := New(path, time.Now, slog.New(slog.DiscardHandler))
+	for _, refresh := range []func() error{b.Adopt, b.Adopt, func() error { return b.Review(t.Context()) }} {
+		if err := errors.Join(refresh(), CheckCurrent(path)); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Chtimes(path, time.Time{}, time.Now().Add(-Patience)); err != nil {
+			t.Fatal(err)
+		}
+		if CheckCurrent(path) == nil {
+			t.Error("a stale copy is current")
+		}
+	}
+}

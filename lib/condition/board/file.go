@@ -7,9 +7,13 @@ import (
 	"path/filepath"
 	"slices"
 
+	"golang.org/x/sys/unix"
+
 	"iwx/lib/condition"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
+	"iwx/lib/sys/wait"
 )
 
 // section holds the conditions of one watcher.
@@ -37,11 +41,27 @@ func Read(path string) ([]condition.Condition, error) {
 	}
 	sections, err := readSections(path)
 	if err != nil {
-		return nil, fault.Hint(fmt.Errorf("read the daemon's conditions from %s: %w", path, err),
-			"iwx-queued rewrites that file within a few seconds; if it does not: systemctl restart iwx-queued")
+		return nil, fault.Hint(fmt.Errorf("read the daemon's conditions from %s: %w", path, err), rewriteHint)
 	}
 	return flatten(sections), nil
 }
+
+const rewriteHint = "iwx-queued rewrites that file within a few seconds; if it does not: systemctl restart iwx-queued"
+
+// CheckCurrent fails unless a daemon keeps the copy of its board up to date.
+func CheckCurrent(path string) error {
+	info, err := os.Stat(path)
+	if err != nil {
+		return fault.Hint(fmt.Errorf("the daemon has not saved its conditions: %w", err),
+			"check whether that file system is full: df %[1]s; df -i %[1]s\n%s", filepath.Dir(path), rewriteHint)
+	}
+	if wait.FileAge(info.ModTime()) >= Patience {
+		return fault.Hint(fmt.Errorf("the daemon has not updated its conditions in %s for over %s", path, human.Age(Patience)), rewriteHint)
+	}
+	return nil
+}
+
+func touch(path string) error { return unix.Utimes(path, nil) }
 
 func readSections(path string) (sections []section, err error) {
 	err = atomicfile.ReadJSON(path, &sections)
