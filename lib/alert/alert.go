@@ -47,7 +47,17 @@ type Memory struct {
 
 	QueuedAt time.Time `json:"queued_at,omitzero"` // when sendmail(1) got the first message that is not known to have left
 	Stuck    string    `json:"stuck,omitempty"`    // why that message is overdue
+
+	Refused   string    `json:"refused,omitempty"`   // why the last message that has left the queue was returned
+	RefusedAt time.Time `json:"refused_at,omitzero"` // when sendmail(1) got that message
 }
+
+// The hints for a mail that has not arrived.
+const (
+	StuckHint = "check the mail server: systemctl status postfix; postqueue -p\nonce the cause is fixed: postqueue -f\n" +
+		"if its address is wrong: postsuper -d ID"
+	RefusedHint = "correct alert.mail, or send through a relay host that accepts this server; then run: iwx-node alert test"
+)
 
 // ForgetUnreported forgets the problems that began before boot and were never reported, so that their delay starts again.
 // Otherwise the time that the server was down would count, and a brief problem on each side of it would look like a long one.
@@ -58,15 +68,19 @@ func (m Memory) ForgetUnreported(boot time.Time) {
 // Conditions returns a condition for each way that cannot send.
 func Conditions(memories map[string]Memory) (list []condition.Condition) {
 	for _, way := range slices.Sorted(maps.Keys(memories)) {
-		if m := memories[way]; m.Error != "" {
-			list = append(list, condition.Condition{Kind: condition.KindAlert, Item: way, State: "not sent", Severity: condition.Failed, Since: m.FailedAt, Detail: m.Error, Hint: m.Hint})
-		} else if m.Stuck != "" {
-			list = append(list, condition.Condition{
-				Kind: condition.KindAlert, Item: way, State: "not sent", Severity: condition.Failed, Since: m.QueuedAt, Detail: m.Stuck,
-				Hint: "check the mail server: systemctl status postfix; postqueue -p\nonce the cause is fixed: postqueue -f\n" +
-					"if its address is wrong: postsuper -d ID",
-			})
+		m := memories[way]
+		c := condition.Condition{Kind: condition.KindAlert, Item: way, State: "not sent", Severity: condition.Failed}
+		switch {
+		case m.Error != "":
+			c.Since, c.Detail, c.Hint = m.FailedAt, m.Error, m.Hint
+		case m.Stuck != "":
+			c.Since, c.Detail, c.Hint = m.QueuedAt, m.Stuck, StuckHint
+		case m.Refused != "":
+			c.Since, c.Detail, c.Hint = m.RefusedAt, m.Refused, RefusedHint
+		default:
+			continue
 		}
+		list = append(list, c)
 	}
 	return list
 }

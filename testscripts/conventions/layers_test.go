@@ -60,7 +60,7 @@ func layers() [][]string {
 		// commands and files for the nodes
 		{"lib/ops/users", "lib/ops/node/adhoc", "lib/ops/queue/entries", "lib/ops/queue/catchup", "lib/ops/queue/tracked", "lib/ops/queue/receive", "lib/ops/queue/pushes"},
 		// setting up and inspecting a server, and making it the manager
-		{"lib/ops/setup/installer", "lib/ops/setup/feature", "lib/ops/balancer/engines", "lib/ops/node/sshinstall", "lib/ops/node/maintenance", "lib/ops/setup", "lib/ops/sites/disk", "lib/ops/services", "lib/ops/status", "lib/ops/takeover"},
+		{"lib/ops/setup/installer", "lib/ops/setup/feature", "lib/ops/balancer/engines", "lib/ops/node/sshinstall", "lib/ops/node/maintenance", "lib/ops/setup", "lib/ops/sites/disk", "lib/ops/services", "lib/ops/alertmail", "lib/ops/status", "lib/ops/takeover"},
 		// the daemon's part in takeovers
 		{"lib/ops/takeover/handover", "lib/ops/takeover/mirror", "lib/ops/takeover/sentry"},
 		// keeping sites running

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/condition"
 	"iwx/lib/local"
+	"iwx/lib/ops/alertmail"
 	"iwx/lib/site/job"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/daemon"
@@ -91,7 +92,8 @@ func (a *Alerter) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 			return c.Kind == condition.KindAlert && c.Item == way.Name
 		})
 		memory := a.memory[way.Name]
-		a.followQueued(ctx, spec, &memory)
+		alertmail.Follow(ctx, a.Server, spec, &memory)
+		alertmail.ForgetRefusal(a.Server, &memory)
 		var news []alert.News
 		memory.Told, news = alert.Next(memory.Told, alert.Incidents(&situation), a.Rule, a.Server.Now())
 		if len(news) > 0 && !a.Server.Now().Before(a.next[way.Name]) {

@@ -26,6 +26,7 @@ import (
 	"iwx/lib/database/replication"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
+	"iwx/lib/ops/alertmail"
 	"iwx/lib/ops/setup"
 	"iwx/lib/state"
 	"iwx/lib/sys/conf"
@@ -167,6 +168,10 @@ func (r *inspection) reportAlerts() error {
 	memories, err := r.Store.Alerts(r.Ctx)
 	if err != nil {
 		return err
+	}
+	for way, memory := range memories {
+		alertmail.ForgetRefusal(r.Server, &memory) // The daemon only does so in its next round.
+		memories[way] = memory
 	}
 	silences, err := r.Store.Silences(r.Ctx, r.Now())
 	if err != nil {

@@ -29,6 +29,7 @@ type Paths struct {
 	Reserve       string // 0700: the ballast; it exists if the reserve is enabled, package reserve
 	DiskUsage     string // 0600, on the manager: the space that the users of sites take up, package disk
 	Failover      string // 0600, on the standby: the decision for an automatic failover, until that has finished
+	StandbySeen   string // on the manager: exists while its standby can be asked whether it has taken over
 	Witnessed     string // on the witness: exists once the standby has begun a failover
 	Replica       string // how MariaDB got its data, if this server is or was the standby
 	MailNodes     string // the nodes whose mail this server accepted when it was last the manager
@@ -56,6 +57,7 @@ type Paths struct {
 	EngineOpen    string // exists until an administrator chooses an engine or starts balancing
 	SelfTest      string // the latest result of this server's self-test
 	Conditions    string // a copy of the daemon's board
+	AlertTested   string // when a test alert has last left this server
 	DaemonAlerted string // exists from the alert about a failing iwx-queued until that runs steadily again
 	SelfTestOut   string // the services that its self-test keeps it out of, for the health endpoint
 	NoDatabase    string // lists the new nodes for which the sites have no database accounts yet
@@ -123,6 +125,7 @@ func pathsAt(root string) Paths {
 		Traffic:       at("var/lib/iwx/traffic.json"),
 		Reserve:       at("var/lib/iwx-reserve"),
 		DiskUsage:     at("var/lib/iwx/disk.json"),
+		StandbySeen:   at("var/lib/iwx/standby.seen"),
 		Witnessed:     at("var/lib/iwx/failover.begun"),
 		Replica:       at("var/lib/iwx/replica.json"),
 		MailNodes:     at("var/lib/iwx/mail-nodes"),
@@ -151,6 +154,7 @@ func pathsAt(root string) Paths {
 		EngineOpen:    at("var/lib/iwx/engine-open"),
 		SelfTest:      at("run/iwx/self-test.json"),
 		Conditions:    at("run/iwx/conditions.json"),
+		AlertTested:   at("run/iwx/alert-tested"),
 		DaemonAlerted: at("run/iwx/daemon-alerted"),
 		SelfTestOut:   at("run/iwx/self-test-out.json"),
 		NoDatabase:    at("run/iwx/no-database"),

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
+	"iwx/lib/ops/alertmail"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
@@ -89,16 +90,24 @@ func (v *alertListVerb) Run(c *cli.Context, server *local.Server) error {
 
 type alertTestVerb struct{}
 
-// Run sends a message in each way that is set, and fails if one does.
+// Run sends a message in each way that is set. It fails if one does, or if the mail does not leave this server.
 func (v *alertTestVerb) Run(c *cli.Context, server *local.Server) error {
-	ways, err := alertWays(c, server)
+	spec, err := alertSpec(c, server)
 	if err != nil {
 		return err
 	}
+	ways := spec.Channels()
 	if len(ways) == 0 {
 		return noWays(server)
 	}
-	return send(c, ways, alert.Test(server.Identity.ClusterName, server.Identity.Name))
+	began := c.Now()
+	if err := send(c, ways, alert.Test(server.Identity.ClusterName, server.Identity.Name)); err != nil {
+		return err
+	}
+	if len(spec.Mail) == 0 {
+		return nil
+	}
+	return alertmail.Await(c, server, spec.Mail, began)
 }
 
 // noWays returns the error for a server that sends no messages.
@@ -110,18 +119,22 @@ func noWays(server *local.Server) error {
 		"set one in %s (see iwx.toml(5)), then run: iwx-node alert test", server.Paths.Config)
 }
 
-// alertWays returns the configured ways to send alerts from this server: mail, a command, both or none.
-// The manager takes them from its settings, a node from its profile.
-func alertWays(c *cli.Context, server *local.Server) ([]alert.Channel, error) {
-	spec := alert.Spec(server.Config.Alert)
-	if !server.IsManager() {
-		saved, err := server.Store.Profile().Load(c)
-		if err != nil {
-			return nil, err
-		}
-		spec = alert.Of(saved.Desired.Document.Items)
+// alertSpec returns the settings for alerts. The manager takes them from iwx.toml, and a node from its profile.
+func alertSpec(c *cli.Context, server *local.Server) (alert.Spec, error) {
+	if server.IsManager() {
+		return alert.Spec(server.Config.Alert), nil
 	}
-	return spec.Channels(), nil
+	saved, err := server.Store.Profile().Load(c)
+	if err != nil {
+		return alert.Spec{}, err
+	}
+	return alert.Of(saved.Desired.Document.Items), nil
+}
+
+// alertWays returns the configured ways to send alerts from this server: mail, a command, both or none.
+func alertWays(c *cli.Context, server *local.Server) ([]alert.Channel, error) {
+	spec, err := alertSpec(c, server)
+	return spec.Channels(), err
 }
 
 // send sends the message in every way, also after a failure. It returns the first error, and prints later
