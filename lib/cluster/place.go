@@ -88,16 +88,21 @@ func (r *Resume) covers(seq uint64, targets queue.Targets, origin Origin) bool {
 // Past has what decides which of the entries from before a node last joined it has to run.
 type Past struct {
 	Superseded   map[uint64]bool // the pushes of the baseline that a new node does not need
+	Outrun       map[uint64]bool // the changes of users that it applies together with the next one
 	Resume       Resume
 	Terms        Terms
 	RanOnManager map[uint64]bool
 }
 
-// mark flags a command that is addressed to the node n if n must not run it. Nodes of every version pass over an erased
-// entry, and only those that can rejoin with a FormerManager get one that is marked as done.
+// mark flags a command that is addressed to the node n if n must not run it. An entry that is marked as done
+// keeps its text.
 func (p *Past) mark(r *queue.Record, targets queue.Targets, n *Registration) {
 	if p.Superseded[r.Seq] {
 		r.Body, r.Erased = nil, true
+		return
+	}
+	if p.Outrun[r.Seq] {
+		r.Done = true
 		return
 	}
 	if r.Seq > n.Rejoined || r.Body == nil {

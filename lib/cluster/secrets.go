@@ -6,6 +6,7 @@ import (
 )
 
 // Secrets has the contents of the sensitive files of a push, whose entry only has their keyed digests.
+// For a change of users it has password hashes: at position 0 those of the entry, and from position 1 on those of all users.
 type Secrets struct {
 	Key   []byte   `json:"key"`            // of the digests
 	Files [][]byte `json:"files"`          // those that the manager still has

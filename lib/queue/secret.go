@@ -10,6 +10,9 @@ import (
 // copy of the log or of state.db does not help to guess a weak secret.
 type DigestKey []byte
 
+// ShortDigest is how many bytes of a digest are enough to tell contents apart.
+const ShortDigest = 16
+
 // NewDigestKey derives the key from the seed of the log key.
 func NewDigestKey(seed []byte) DigestKey {
 	return DigestKey(seed).OfSum([]byte("iwx secret digest v1"))

@@ -113,10 +113,10 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 		req.Instance = instance
 		return n.client.Traffic(ctx, req)
 	}}
-	n.departure = &setup.Departure{Server: s, Log: log, Client: n.client, Keeper: d.keeper, Replayer: n.replayer, Reporter: n.reporter,
-		CountRequests: n.traffic.Count, Ordered: make(chan struct{})}
-	s.Board.Changed = changed
 	n.users = &users.Keeper{Server: s, Status: n.replayer.Status, Changed: changed}
+	n.departure = &setup.Departure{Server: s, Log: log, Client: n.client, Keeper: d.keeper, Replayer: n.replayer, Reporter: n.reporter,
+		CountRequests: n.traffic.Count, StopUsers: n.users.Stop, Ordered: make(chan struct{})}
+	s.Board.Changed = changed
 	n.copier = &mirror.Copier{Server: s, Log: log, Client: n.client, Keeper: d.keeper, Replayer: n.replayer}
 	n.sentry = (&sentry.Sentry{Server: s, Log: log, Keeper: d.keeper, Changed: changed}).Init()
 	n.reporter.Extend = n.extend

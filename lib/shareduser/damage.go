@@ -1,6 +1,9 @@
 package shareduser
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 // Damage says why a change that was read from these files cannot be trusted, or returns "". A typo, a lost file or one
 // that was cut short must not delete or lock a user everywhere. former is what the nodes were given, if anything.
@@ -71,4 +74,19 @@ func onlyIn(kept, lost *table, name string) string {
 
 func (t *table) malformed(name string) string {
 	return fmt.Sprintf("the line of %s in %s is malformed", name, t.path)
+}
+
+// Unwritable says why a node must leave these files as they are, or returns "". Rewriting a file that was lost or cut
+// short would hide that the node's own accounts are missing.
+func (f *Files) Unwritable() string {
+	fieldCounts := map[*table]int{f.passwd: 7, f.shadow: 9, f.group: 4}
+	for _, t := range []*table{f.passwd, f.shadow, f.group} {
+		if damage := t.lacksRoot(); damage != "" {
+			return damage
+		}
+		if last := t.lines[t.oldLines-1]; nameIn(last) != "" && strings.Count(last, ":")+1 < fieldCounts[t] {
+			return t.path + " ends in the middle of a line"
+		}
+	}
+	return ""
 }

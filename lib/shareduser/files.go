@@ -3,6 +3,7 @@ package shareduser
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -20,6 +21,9 @@ const lockLimit = 5 * time.Second
 
 // Files holds the accounts of a server.
 type Files struct {
+	// KeepsBackups makes Save leave the former versions alone, such as /etc/passwd-.
+	KeepsBackups bool
+
 	passwd, shadow, group, gshadow *table
 	root                           string
 	lock                           *os.File
@@ -39,12 +43,15 @@ func etc(root, name string) string { return filepath.Join("/", root, "etc", name
 // ErrLocked is the error of Open while another program is changing the accounts.
 var ErrLocked = errors.New("another program, such as vipw, has locked the accounts")
 
+// ErrDamaged is the error for account files that cannot be read or must not be written.
+var ErrDamaged = errors.New("the account files are damaged")
+
 // Read reads the accounts of the server below root, to look single ones up. It does not wait for a change to end.
 func Read(root string) (*Files, error) {
 	f := &Files{root: root, passwd: &table{}, shadow: &table{}, group: &table{}, gshadow: &table{}}
 	for name, t := range map[string]*table{"passwd": f.passwd, "shadow": f.shadow, "group": f.group, "gshadow": f.gshadow} {
 		if err := t.read(etc(root, name)); err != nil {
-			return nil, err
+			return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 		}
 	}
 	return f, nil
@@ -87,13 +94,29 @@ func (f *Files) Close() { f.lock.Close() }
 
 // Save writes the files that have changed. A new user appears last, when its password and groups are in place.
 func (f *Files) Save(ctx context.Context) error {
-	for _, t := range []*table{f.group, f.gshadow, f.shadow, f.passwd} {
-		if err := t.save(); err != nil {
+	for _, t := range f.tables() {
+		if err := t.save(f.KeepsBackups); err != nil {
 			return err
 		}
 	}
-	if f.root == "" && (f.passwd.isChanged || f.group.isChanged) {
-		_ = command.New(ctx, "nscd", "--invalidate", "passwd", "--invalidate", "group").Run() // Few servers have it.
+	if f.root != "" || !f.passwd.isChanged && !f.group.isChanged {
+		return nil
+	}
+	for _, cache := range []string{"passwd", "group"} {
+		_ = command.New(ctx, "nscd", "--invalidate", cache).Run() // Few servers have it.
+	}
+	return nil
+}
+
+// tables returns the files in the order in which they are written.
+func (f *Files) tables() []*table { return []*table{f.group, f.gshadow, f.shadow, f.passwd} }
+
+// RemoveBackups deletes the former versions of the files, such as /etc/shadow-.
+func (f *Files) RemoveBackups() error {
+	for _, t := range f.tables() {
+		if err := atomicfile.Remove(t.backupPath()); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -24,11 +24,11 @@ type Scope struct {
 
 func isSystem(id uint32) bool { return id < host.FirstUID || id == nobody }
 
-// includes reports whether a user is shared. root is the server's.
+// includes reports whether a user who is not one of the system's is shared. root is the server's.
 func (s *Scope) includes(root, name string, uid uint32, home string) bool {
 	// useradd(8) continues after the highest UID, so an ordinary user can be in the range of sites too.
 	isOfSite := uid >= s.FirstSiteUID && uid <= s.LastSiteUID && strings.HasSuffix(home, "/"+name+"/home")
-	if isSystem(uid) || isOfSite {
+	if isOfSite {
 		return false
 	}
 	home = path.Clean(home)
@@ -65,6 +65,7 @@ func (f *Files) Records(scope Scope, key queue.DigestKey, except map[string]bool
 
 	records := make(map[string]Record, len(former))
 	isPrimary := map[string]bool{} // has the names of all groups to describe
+	systemUsers := f.systemUsers()
 	for name := range f.passwd.indexed() {
 		fields := f.passwd.get(name)
 		uid, hasUID := number(fields, 2)
@@ -72,10 +73,13 @@ func (f *Files) Records(scope Scope, key queue.DigestKey, except map[string]bool
 		if len(fields) != 7 || !hasUID || !hasGID || except[name] || !scope.includes(f.root, name, uid, fields[5]) {
 			continue
 		}
+		if isSystem(uid) && (uid == 0 || uid == nobody || systemUsers[uid] == name) {
+			continue
+		}
 		groups := memberships[name]
 		user := Record{
 			Kind: User, Name: name, ID: uid, GID: gid, Group: groupNames[gid], Groups: joinList(slices.Clone(groups)),
-			Comment: Bytes(fields[4]), Home: Bytes(fields[5]), Shell: fields[6],
+			Comment: Bytes(fields[4]), Home: Bytes(fields[5]), Shell: fields[6], AliasOf: systemUsers[uid],
 		}
 		records[user.Key()] = f.WithPassword(user, key)
 		for _, group := range groups {
@@ -95,6 +99,17 @@ func (f *Files) Records(scope Scope, key queue.DigestKey, except map[string]bool
 		}
 	}
 	return records
+}
+
+// systemUsers returns the first name of each UID of the system. A later one is an ordinary login, as for FTP.
+func (f *Files) systemUsers() map[uint32]string {
+	names := map[uint32]string{}
+	for _, line := range slices.Backward(f.passwd.lines) {
+		if uid, found := number(strings.SplitN(line, ":", 4), 2); found && isSystem(uid) && nameIn(line) != "" {
+			names[uid] = nameIn(line)
+		}
+	}
+	return names
 }
 
 // WithPassword returns a user's record with what shadow(5) has for it.
@@ -185,7 +200,7 @@ func OtherAccounts(root string) ([]Record, error) {
 			case file.kind == User && id >= host.FirstUID && id <= host.LastUID:
 				ordinary[entry[0]] = id
 			default:
-				accounts = append(accounts, Record{Kind: file.kind, Name: entry[0], ID: id})
+				accounts = append(accounts, Record{Kind: file.kind, Name: Escape(entry[0]), ID: id})
 			}
 		}
 	}

@@ -37,6 +37,7 @@ type Record struct {
 	Shell    string `json:"shell,omitempty"`
 	Password string `json:"password,omitempty"` // see Digest
 	Aging    string `json:"aging,omitempty"`    // the fields of shadow(5) that follow the password
+	AliasOf  string `json:"alias_of,omitempty"` // the system user whose UID it has too, such as www-data
 
 	// These are a group's. The lists have system users, such as www-data. A node keeps the members that are in neither.
 	System  bool   `json:"system,omitempty"` // it is a system group and nobody's primary one, so only its name matters
@@ -44,17 +45,17 @@ type Record struct {
 	Removed string `json:"removed,omitempty"` // the former members
 }
 
-// Bytes is a string that keeps its bytes in JSON, even if they are not UTF-8.
+// Bytes is an escaped string whose JSON has the original bytes, in Base64.
 type Bytes string
 
 // MarshalJSON implements json.Marshaler.
-func (b Bytes) MarshalJSON() ([]byte, error) { return json.Marshal([]byte(b)) }
+func (b Bytes) MarshalJSON() ([]byte, error) { return json.Marshal([]byte(Unescape(string(b)))) }
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (b *Bytes) UnmarshalJSON(text []byte) error {
 	var decoded []byte
 	err := json.Unmarshal(text, &decoded)
-	*b = Bytes(decoded)
+	*b = Bytes(Escape(string(decoded)))
 	return err
 }
 
@@ -71,7 +72,7 @@ func (r *Record) Matches(other Record) bool {
 
 // Digest returns Record.Password for a password hash.
 func Digest(key queue.DigestKey, hash string) string {
-	return hex.EncodeToString(key.Of([]byte(hash))[:16])
+	return hex.EncodeToString(key.Of([]byte(hash))[:queue.ShortDigest])
 }
 
 // Order is the standard input of a queue entry that changes users.
@@ -80,6 +81,11 @@ type Order struct {
 
 	// All, unless it is nil, has the key of every record that the manager has. The nodes delete the others.
 	All []string `json:"all,omitzero"`
+}
+
+// Deletes reports whether the order may delete an account.
+func (o *Order) Deletes() bool {
+	return o.All != nil || slices.ContainsFunc(o.Records, func(r Record) bool { return r.Deleted })
 }
 
 // Argv returns the beginning of the command line of an order. The names of some of its records follow.
@@ -109,3 +115,6 @@ type Row struct {
 	Created   bool   // this server did not have the account before
 	Problem   string // why this server does not have it
 }
+
+// IsWaiting reports whether the problem is that a former user's processes still have the UID.
+func (r *Row) IsWaiting() bool { return r.Problem != "" && r.Problem == waitingProblem(r) }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"iwx/lib/queue"
 )
@@ -100,6 +101,26 @@ func TestFollow(t *testing.T) {
 			manager: accounts{"J.Doe@x:x:1500:100:M\xfcller,,,:/srv/j/./:/bin/sh\n", "J.Doe@x:hash:1:0:90:7::20000:\n", "users:x:100:\n"},
 			node:    accounts{group: "users:x:100:\n"},
 			want:    accounts{"J.Doe@x:x:1500:100:M\xfcller,,,:/srv/j/./:/bin/sh\n", "J.Doe@x:hash:1:0:90:7::20000:\n", "users:x:100:\n"},
+		},
+		"names in Latin-1": {
+			manager: accounts{"ren\xe9:x:1500:1500:a\\xe9:/srv/ren\xe9:/bin/sh\n", "ren\xe9:hash:1::::::\n", "\xe9:x:1500:\ng\xfc:x:3000:ren\xe9\n"},
+			want:    accounts{"ren\xe9:x:1500:1500:a\\xe9:/srv/ren\xe9:/bin/sh\n", "ren\xe9:hash:1::::::\n", "\xe9:x:1500:\ng\xfc:x:3000:ren\xe9\n"},
+		},
+		"a second login with the UID of a system user": {
+			manager: accounts{"ftp:x:33:33::/srv/shop:/bin/sh\ntoor:x:0:0::/srv/toor:/bin/sh\n", "ftp:hash:1::::::\n", "www-data:x:33:\n"},
+			node:    accounts{group: "www-data:x:33:\n"},
+			want:    accounts{"ftp:x:33:33::/srv/shop:/bin/sh\n", "ftp:hash:1::::::\n", "www-data:x:33:\n"},
+		},
+		"two users exchange their UIDs": {
+			manager: accounts{"al:x:1500:100::/srv/al:/bin/sh\nbo:x:1501:100::/srv/bo:/bin/sh\n", "", "users:x:100:\n"}, isInstalled: true,
+			node: accounts{"al:x:1501:100::/srv/al:/bin/sh\nbo:x:1500:100::/srv/bo:/bin/sh\n", "", "users:x:100:\n"},
+			want: accounts{"al:x:1500:100::/srv/al:/bin/sh\nbo:x:1501:100::/srv/bo:/bin/sh\n", "al:!:::::::\nbo:!:::::::\n", "users:x:100:\n"},
+		},
+		"the former owner of a UID cannot get its new one": {
+			manager: accounts{"al:x:1500:100::/srv/al:/bin/sh\nbo:x:1501:100::/srv/bo:/bin/sh\n", "", "users:x:100:\n"}, isInstalled: true,
+			node:    accounts{"bo:x:1500:100::/srv/bo:/bin/sh\nann:x:1501:100::/a:/bin/sh\n", "", "users:x:100:\n"},
+			want:    accounts{"bo:x:1500:100::/srv/bo:/bin/sh\nann:x:1501:100::/a:/bin/sh\n", "bo:!:::::::\n", "users:x:100:\n"},
+			problem: "ID 1500 is user al on the manager and bo hereID 1501 is user bo on the manager and ann here",
 		},
 		"two names for a UID": {
 			manager: accounts{carl + "ftp:x:1500:1500::/srv/carl/web:/bin/sh\n", "", "carl:x:1500:\n"},
@@ -238,4 +259,31 @@ func TestDamage(t *testing.T) {
 			t.Errorf("with an empty %s: %q", file, got)
 		}
 	}
+}
+
+// TestRemoveAfterKill stops the writing of a new user after each file. Leaving must remove whatever is there.
+func TestRemoveAfterKill(t *testing.T) {
+	whole := withCarl()
+	for _, written := range []accounts{{}, {group: whole.group}, {group: whole.group, shadow: whole.shadow}, whole} {
+		rows := rowsOf(t, open(t, t.TempDir(), whole))
+		for i := range rows {
+			rows[i].Installed, rows[i].Created = rows[i].ID, true
+		}
+		files := open(t, t.TempDir(), written)
+		files.Remove(rows)
+		if left := readBack(t, files); left != (accounts{}) {
+			t.Errorf("of %q, %q is left", written, left)
+		}
+	}
+}
+
+func FuzzEscape(f *testing.F) {
+	for _, text := range []string{"ren\xe9", `\xe9`, `\x5cx`, `\` + "\xe9x", "é\ufffd"} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		if escaped := Escape(text); !utf8.ValidString(escaped) || Unescape(escaped) != text {
+			t.Errorf("%q is escaped as %q", text, escaped)
+		}
+	})
 }

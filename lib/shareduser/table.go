@@ -1,6 +1,7 @@
 package shareduser
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -33,7 +34,7 @@ func (t *table) read(path string) error {
 		return err
 	}
 	t.path, t.exists = path, atomicfile.Exists(path)
-	t.lines = strings.Split(text, "\n")
+	t.lines = strings.Split(Escape(text), "\n")
 	t.oldLines, t.oldSize = len(t.lines), len(text)
 	return nil
 }
@@ -146,7 +147,7 @@ func (t *table) text() []byte {
 			}
 		}
 	}
-	return text
+	return []byte(Unescape(string(text)))
 }
 
 // newMode returns the mode of the file if it has to be created.
@@ -157,10 +158,26 @@ func (t *table) newMode() fs.FileMode {
 	return 0o644
 }
 
-// save replaces the file if it has changed. The new one gets the owner, the mode and the SELinux label of the old one.
-func (t *table) save() error {
-	if !t.isChanged {
+// backupPath returns where the shadow tools keep the former version of the file.
+func (t *table) backupPath() string { return t.path + "-" }
+
+// backUp makes the present file the former version. A link needs no space, and keeps the owner, the mode and the label.
+func (t *table) backUp() error {
+	if err := atomicfile.Remove(t.backupPath()); err != nil {
+		return err
+	}
+	err := os.Link(t.path, t.backupPath())
+	if errors.Is(err, unix.EXDEV) { // The file is mounted by itself, as in some containers.
 		return nil
+	}
+	return err
+}
+
+// save replaces the file if it has changed. The new one gets the owner, the mode and the SELinux label of the old one.
+func (t *table) save(keepsBackup bool) error {
+	// The lock of the accounts is held, so these are from a run that was killed. They may have password hashes.
+	if err := atomicfile.RemoveLeftovers(t.path); err != nil || !t.isChanged {
+		return err
 	}
 	if !t.exists {
 		if err := atomicfile.Write(t.path, nil, t.newMode()); err != nil {
@@ -188,6 +205,11 @@ func (t *table) save() error {
 	}
 	if _, err := file.Write(t.text()); err != nil {
 		return err
+	}
+	if t.exists && !keepsBackup {
+		if err := t.backUp(); err != nil {
+			return err
+		}
 	}
 	return file.Commit()
 }

@@ -24,6 +24,12 @@ type Writer struct {
 	// Lookup returns the current record with a key, or nil.
 	Lookup func(key string) *Record
 
+	// Vacated has the UIDs that users have lost on this server, and that their processes may still have. Write updates it.
+	Vacated []uint32
+
+	rows      map[string]*Row                // by key
+	moving    map[string]bool                // the keys of the rows that blocks is looking at
+	running   map[uint32]bool                // the UIDs of all processes, once they are needed
 	owners    map[string]map[uint32][]string // by kind and ID
 	primaries map[uint32][]string            // the users, by primary GID
 	members   map[string]bool                // the users whose memberships are replaced
@@ -33,6 +39,11 @@ type Writer struct {
 // Write applies the rows to the files in memory, and sets their fields Installed, Created and Problem.
 func (w *Writer) Write(rows []Row) {
 	w.owners, w.members, w.joins = map[string]map[uint32][]string{}, map[string]bool{}, map[string][]string{}
+	w.rows, w.moving = make(map[string]*Row, len(rows)), map[string]bool{}
+	for i := range rows {
+		w.rows[rows[i].Key()] = &rows[i]
+		w.noteVacated(&rows[i])
+	}
 	each := func(kind string, isDeleted bool, do func(*Row) string) {
 		for i := range rows {
 			if rows[i].Kept {
@@ -114,7 +125,8 @@ func (w *Writer) deleteUser(row *Row) string {
 	// A server that has lost its state, or was the manager, has the user without knowing that it follows.
 	isSame := found && len(fields) == 7 && uid == row.ID && fields[5] == string(row.Home)
 	w.removeRenamed(row)
-	if isSame || isFollowing(row, fields) {
+	isHalfWritten := row.Created && fields == nil // A run that was killed may have written only shadow(5).
+	if isSame || isHalfWritten || isFollowing(row, fields) {
 		w.removeUser(row.Name)
 	}
 	row.Installed, row.Created = 0, false
@@ -124,7 +136,7 @@ func (w *Writer) deleteUser(row *Row) string {
 func (w *Writer) deleteGroup(row *Row) string {
 	gid, found := w.Files.ID(Group, row.Name)
 	isSame := found && (gid == row.ID || gid == row.Installed) && !isSystem(gid)
-	if isSame && !w.isLocalPrimary(gid) {
+	if isSame && !w.isLocalPrimary(gid) || row.Created && !found {
 		w.Files.group.remove(row.Name)
 		w.Files.gshadow.remove(row.Name)
 	}
@@ -155,37 +167,6 @@ func (w *Writer) movePrimaryMembers(from, to uint32) {
 // isLocalPrimary reports whether a group is the primary one of a user that does not follow the manager.
 func (w *Writer) isLocalPrimary(gid uint32) bool {
 	return slices.ContainsFunc(w.usersWithPrimary(gid), func(name string) bool { return !w.isShared(User, name) })
-}
-
-// ownersOf returns the accounts that have an ID now.
-func (w *Writer) ownersOf(kind string, id uint32) []string {
-	if w.owners[kind] == nil {
-		t := w.Files.passwd
-		if kind == Group {
-			t = w.Files.group
-		}
-		w.owners[kind] = t.namesBy(2)
-	}
-	return w.owners[kind][id]
-}
-
-// conflict says why an account cannot have its name and ID here, or returns "".
-func (w *Writer) conflict(row *Row) string {
-	id, exists := w.Files.ID(row.Kind, row.Name)
-	if exists && id == row.ID {
-		return ""
-	}
-	isOurs := row.Kind == User && isFollowing(row, w.Files.passwd.get(row.Name)) || row.Installed != 0 && id == row.Installed
-	if exists && !isOurs {
-		return fmt.Sprintf("%s has ID %d on the manager and %d here", row.Key(), row.ID, id)
-	}
-	for _, owner := range w.ownersOf(row.Kind, row.ID) {
-		// The manager may have two names for one ID, or have given this one's owner another.
-		if _, isLeft := w.Files.ID(row.Kind, owner); isLeft && !w.isShared(row.Kind, owner) {
-			return fmt.Sprintf("ID %d is %s on the manager and %s here", row.ID, row.Key(), owner)
-		}
-	}
-	return ""
 }
 
 func (w *Writer) writeGroup(row *Row) string {
@@ -232,18 +213,14 @@ func (w *Writer) freeSystemGID(preferred uint32) uint32 {
 
 func (w *Writer) writeUser(row *Row) (problem string) {
 	w.removeRenamed(row)
-	if problem := w.conflict(row); problem != "" {
-		w.followLogin(row)
-		return problem
-	}
-	if w.hasOtherHome(row) {
+	if w.hasOtherHome(row) && w.conflict(row) == "" {
 		if isLocal, problem := w.isLocal(row); isLocal {
 			return problem
 		}
 	}
-	if gid, found := w.Files.ID(Group, row.Group); row.Group != "" && (!found || gid != row.GID) {
+	if problem := w.obstacle(row); problem != "" {
 		w.followLogin(row)
-		return fmt.Sprintf("%s needs group %s with ID %d", row.Key(), row.Group, row.GID)
+		return problem
 	}
 	hash, found := w.Hash(row)
 	if !found { // The manager has changed it again, so a later entry brings it.
@@ -297,7 +274,7 @@ func (w *Writer) hasOtherHome(row *Row) bool {
 func (w *Writer) isLocal(row *Row) (isLocal bool, problem string) {
 	home := w.Files.passwd.get(row.Name)[5]
 	wasMovedAside := strings.Replace(home, ".local/", "/", 1) == string(row.Home)
-	if wasMovedAside || atomicfile.Exists(filepath.Join("/", w.Root, home, ".ssh/authorized_keys")) {
+	if wasMovedAside || atomicfile.Exists(filepath.Join("/", w.Root, Unescape(home), ".ssh/authorized_keys")) {
 		return true, ""
 	}
 	hash := w.Files.Hash(row.Name)

@@ -150,7 +150,7 @@ func (j *Journal) Commit(ctx context.Context, c *replay.Changes) error {
 			}
 			if r.Done {
 				err := t.exec(`INSERT OR IGNORE INTO void (seq, node, disposition, who, reason, at, record) VALUES (?1, ?2, ?3, 'iwx', ?4, 0, ?1)`,
-					r.Seq, j.node, string(queue.Completed), "settled before this server rejoined")
+					r.Seq, j.node, string(queue.Completed), "settled before this server joined")
 				if err != nil {
 					return err
 				}

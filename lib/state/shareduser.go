@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -36,6 +37,16 @@ func (s *Store) LastUserOrder(ctx context.Context) (uint64, error) {
 	return getOne[uint64](ctx, s, `SELECT coalesce(max(seq), 0) FROM log INDEXED BY log_users WHERE `+isUserOrder)
 }
 
+// outrunUserOrders returns the orders before entry number start that the next command of the baseline, another order,
+// carries out too.
+func (s *Store) outrunUserOrders(ctx context.Context, start uint64) (map[uint64]bool, error) {
+	return getPairs[uint64, bool](ctx, s, `SELECT seq, true FROM (
+			SELECT seq, is_order, lead(is_order AND NOT is_void) OVER (ORDER BY seq) AS is_outrun FROM (
+				SELECT seq, `+isUserOrder+` AS is_order, EXISTS (SELECT 1 FROM void WHERE void.seq = log.seq) AS is_void
+				FROM log WHERE `+forBaseline+` AND seq < ? AND body IS NOT NULL))
+		WHERE is_order AND is_outrun`, start)
+}
+
 // FoldUserOrders brings the table shared_user up to the entry through, and reports whether there were new orders.
 func (s *Store) FoldUserOrders(ctx context.Context, through uint64) (bool, error) {
 	// Mostly there are none, and others need not wait for a write.
@@ -48,8 +59,9 @@ func (s *Store) FoldUserOrders(ctx context.Context, through uint64) (bool, error
 		if err != nil {
 			return err
 		}
-		for _, seq := range due {
-			if err := t.foldUserOrder(seq); err != nil {
+		latest := map[string]shareduser.Row{}
+		for i, seq := range due {
+			if err := t.foldUserOrder(seq, latest, i == len(due)-1); err != nil {
 				return err
 			}
 		}
@@ -74,24 +86,33 @@ func (t *tx) dueUserOrders(through uint64) ([]uint64, error) {
 	return all(t, column[uint64], query, 0, through, epoch)
 }
 
-func (t *tx) foldUserOrder(seq uint64) error {
+// foldUserOrder adds the records of an order to latest. It stores those only after the last order, or if this one needs the
+// table, so that a user who has changed many times is written once.
+func (t *tx) foldUserOrder(seq uint64, latest map[string]shareduser.Row, isLast bool) error {
 	records, err := t.records(`SELECT `+recordColumns+` FROM log WHERE seq = ?`, []any{seq})
 	if err != nil {
 		return err
 	}
+	order := cmp.Or(shareduser.OrderOf(&records[0]), &shareduser.Order{})
+	for _, record := range order.Records {
+		latest[record.Key()] = shareduser.Row{Record: record, Seq: seq}
+	}
+	if !isLast && order.All == nil {
+		return nil
+	}
 	err = t.exec(`INSERT INTO user_progress (id, epoch, seq) VALUES (1, ?1, ?2) ON CONFLICT DO UPDATE SET epoch = ?1, seq = ?2`,
 		records[0].Epoch, seq)
-	order := shareduser.OrderOf(&records[0])
-	if err != nil || order == nil {
+	if err != nil {
 		return err
 	}
-	for _, record := range order.Records {
+	for key, row := range latest {
 		err := t.exec(`INSERT INTO shared_user (key, record, seq, pending) VALUES (?1, ?2, ?3, true)
-			ON CONFLICT DO UPDATE SET record = ?2, seq = ?3, pending = true`, record.Key(), jsonText{record}, seq)
+			ON CONFLICT DO UPDATE SET record = ?2, seq = ?3, pending = true`, key, jsonText{row.Record}, row.Seq)
 		if err != nil {
 			return err
 		}
 	}
+	clear(latest)
 	if order.All == nil {
 		return nil
 	}
@@ -122,10 +143,25 @@ func (s *Store) SharedUser(ctx context.Context, key string) (*shareduser.Row, er
 	return first(s.sharedUsersWhere(ctx, `key = ?`, key))
 }
 
-// CountSharedUsers returns the number of users that follow the manager on this node.
-func (s *Store) CountSharedUsers(ctx context.Context) (int, error) {
-	return getOne[int](ctx, s, `SELECT count(*) FROM shared_user INDEXED BY shared_user_installed
-		WHERE installed <> 0 AND record ->> 'deleted' IS NULL AND key > 'user'`)
+// FollowingUsers returns the names of the users that follow the manager on this node.
+func (s *Store) FollowingUsers(ctx context.Context) ([]string, error) {
+	return getAll(ctx, s, column[string], `SELECT substr(key, length('user ') + 1) FROM shared_user INDEXED BY shared_user_installed
+		WHERE installed <> 0 AND record ->> 'deleted' IS NULL AND key > 'user' ORDER BY key`)
+}
+
+// SharedUsersPlanned records which accounts this node is about to create, and the review that it needs if it is killed
+// meanwhile. The rows stay open.
+func (s *Store) SharedUsersPlanned(ctx context.Context, rows []shareduser.Row, review UserReview) error {
+	return s.update(ctx, func(t *tx) error {
+		for _, row := range rows {
+			err := t.exec(`UPDATE shared_user SET pending = true, installed = iif(installed = 0, ?, installed), created = created OR ?
+				WHERE key = ?`, row.Installed, row.Created, row.Key())
+			if err != nil {
+				return err
+			}
+		}
+		return t.setUserReview(review)
+	})
 }
 
 // SharedUsersApplied records what has become of some rows on this node.
@@ -145,6 +181,8 @@ func (s *Store) SharedUsersApplied(ctx context.Context, rows []shareduser.Row, r
 // UserReview is the result of comparing this server's accounts with the table shared_user.
 type UserReview struct {
 	Stamp string `json:"stamp"` // of the files; see shareduser.Stamp
+
+	Vacated []uint32 `json:"vacated,omitempty"` // on a node; see shareduser.Writer
 
 	// These are the manager's.
 	Epoch       uint64            `json:"epoch,omitempty"`

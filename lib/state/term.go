@@ -85,7 +85,11 @@ func (s *Store) Past(ctx context.Context, n *cluster.Registration) (*cluster.Pas
 	if err != nil {
 		return nil, err
 	}
-	past := &cluster.Past{Superseded: superseded}
+	outrun, err := s.outrunUserOrders(ctx, n.Start)
+	if err != nil {
+		return nil, err
+	}
+	past := &cluster.Past{Superseded: superseded, Outrun: outrun}
 	if n.Rejoined == 0 {
 		return past, nil
 	}

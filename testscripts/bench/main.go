@@ -10,6 +10,7 @@
 //	bench BINDIR fifty      only the command on 50 nodes, which also works with the tools of earlier releases
 //	bench BINDIR exec       only iwx-node exec
 //	bench BINDIR baseline   a join after many pushes
+//	bench BINDIR passwords  a join after many new passwords
 //	bench BINDIR changes
 //	bench BINDIR sites
 //	bench BINDIR starved
@@ -61,7 +62,7 @@ func run(args []string) error {
 		return attackManager(args[1:])
 	}
 	only := ""
-	if len(args) == 2 && slices.Contains([]string{"fifty", "exec", "baseline", "changes", "sites", "accounts", "starved", "rest", "hostile-there", "large-there", "backups-there", "migration-there", "mail-there"}, args[1]) {
+	if len(args) == 2 && slices.Contains([]string{"fifty", "exec", "baseline", "passwords", "changes", "sites", "accounts", "starved", "rest", "hostile-there", "large-there", "backups-there", "migration-there", "mail-there"}, args[1]) {
 		only = args[1]
 	}
 	sizes := load.Few([]int{1, 8, 50})
@@ -87,6 +88,8 @@ func run(args []string) error {
 		return errors.Join(b.cluster(50), b.peers(50))
 	case "baseline":
 		return b.baseline()
+	case "passwords":
+		return b.passwords()
 	case "exec":
 		return b.execs()
 	case "changes":

@@ -77,7 +77,7 @@ func (s *Setup) All(ctx context.Context) (kept []string, err error) {
 	}
 	var failed []error
 	if !s.Rejoins {
-		if err := s.removeSharedUsers(ctx); err != nil {
+		if err := s.RemoveSharedUsers(ctx); err != nil {
 			failed = append(failed, err)
 		}
 	}
@@ -157,7 +157,7 @@ func sweep(paths host.Paths, rejoins bool) (kept string, err error) {
 		firewall.DeleteBalancerTables(context.Background())
 	}
 	for _, path := range []string{paths.PathTests, paths.EngineOpen, paths.Work, paths.Panics, paths.Traffic, paths.DiskUsage, filepath.Dir(paths.JobLease),
-		paths.AccountTools, paths.Reserve, paths.Witnessed, paths.Replica, paths.Received, host.StandbyOptions(paths.Root)} {
+		paths.AccountTools, paths.Reserve, paths.Witnessed, paths.StandbySeen, paths.Replica, paths.Received, host.StandbyOptions(paths.Root)} {
 		if err := os.RemoveAll(path); err != nil {
 			return "", err
 		}

@@ -7,9 +7,9 @@ import (
 	"iwx/lib/shareduser"
 )
 
-// removeSharedUsers deletes the users that were created here to follow the manager, with their password hashes and their
+// RemoveSharedUsers deletes the users that were created here to follow the manager, with their password hashes and their
 // groups. Those that this server had by itself stay, such as the customers of a former manager.
-func (s *Setup) removeSharedUsers(ctx context.Context) error {
+func (s *Setup) RemoveSharedUsers(ctx context.Context) error {
 	rows, err := s.Store.SharedUsers(ctx)
 	if err != nil {
 		return err
@@ -21,16 +21,27 @@ func (s *Setup) removeSharedUsers(ctx context.Context) error {
 		}
 	}
 	rows = slices.DeleteFunc(rows, func(row shareduser.Row) bool {
-		return row.Deleted || !row.Created && !(row.Kind == shareduser.Group && primaryGroups[row.Name])
+		return row.Kept || !row.Created && !(row.Kind == shareduser.Group && primaryGroups[row.Name])
 	})
-	if len(rows) == 0 {
-		return nil
+	if len(rows) > 0 {
+		if err := s.removeAccounts(ctx, rows); err != nil {
+			return err
+		}
 	}
+	return shareduser.RefusePasswd(s.Root, nil)
+}
+
+func (s *Setup) removeAccounts(ctx context.Context, rows []shareduser.Row) error {
 	files, err := shareduser.Open(ctx, s.Root)
 	if err != nil {
 		return err
 	}
 	defer files.Close()
+	// The former versions have the hashes too. They go first, which may make room on a full disk.
+	if err := files.RemoveBackups(); err != nil {
+		return err
+	}
+	files.KeepsBackups = true
 	files.Remove(rows)
 	return files.Save(ctx)
 }

@@ -19,6 +19,7 @@ import (
 	"iwx/lib/local/teardown"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/wait"
 )
 
@@ -47,6 +48,7 @@ type Departure struct {
 	Replayer      *replay.Replayer
 	Reporter      *replay.Reporter
 	CountRequests func(context.Context) error
+	StopUsers     func()        // ends the repairs of the shared users
 	Ordered       chan struct{} // closed when the order arrives
 
 	once   sync.Once
@@ -124,6 +126,20 @@ func (d *Departure) Leave(ctx context.Context) error {
 		}
 		d.reportWait(true, "%s", reason)
 		return false, nil
+	})
+	if err != nil {
+		return err
+	}
+
+	// The manager tells the administrator that this node has left, so no password hash may be here by then.
+	d.StopUsers()
+	server := &teardown.Setup{Paths: d.Server.Paths, Store: d.Server.Store}
+	err = wait.Until(ctx, leaveTries().Failed, func() (bool, error) {
+		err := server.RemoveSharedUsers(ctx)
+		if err != nil {
+			d.reportWait(true, "the shared users cannot be removed: %s", fault.Message(err))
+		}
+		return err == nil, nil
 	})
 	if err != nil {
 		return err

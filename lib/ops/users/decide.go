@@ -13,7 +13,6 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
-	"iwx/lib/sys/lists"
 )
 
 // This file has the administrator's decisions: which side is right, and whether users follow at all.
@@ -33,7 +32,7 @@ type question struct {
 // Serve returns the node's side of Service.
 func Serve(root string) channel.Service {
 	return channel.Answering(func(_ context.Context, q question) [][]byte {
-		hashes, _ := Hashes(root, q.Key, q.Records) // The manager then asks the next node.
+		hashes, _ := hashesOf(root, q.Key, q.Records) // The manager then asks the next node.
 		return hashes
 	})
 }
@@ -164,7 +163,15 @@ func Pull(ctx context.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	if _, err := write(ctx, server, rows, passwords); err != nil {
+	files, err := shareduser.Open(ctx, server.Root)
+	if err != nil {
+		return err
+	}
+	defer files.Close()
+	if _, err := edit(ctx, server, files, rows, passwords, nil); err != nil {
+		return err
+	}
+	if err := files.Save(ctx); err != nil {
 		return err
 	}
 	if problems := problemsOf(rows); problems != nil {
@@ -184,22 +191,17 @@ func askNodes(ctx context.Context, server *local.Server, rows []shareduser.Row) 
 	if err != nil {
 		return nil, err
 	}
-	found := &passwords{key: key, hashes: map[string]string{}}
-	missing := lists.Map(rows, func(row shareduser.Row) shareduser.Record { return row.Record })
-	isFound := func(r shareduser.Record) bool {
-		_, has := found.hashes[r.Password]
-		return has || r.Password == ""
-	}
-	missing = slices.DeleteFunc(missing, isFound)
+	found := &passwords{local.Secrets{Key: key}}
+	missing := found.missing(rows)
 	for i := range nodes {
-		for part := range slices.Chunk(missing, recordsPerOrder) {
+		for part := range slices.Chunk(recordsOf(missing), recordsPerOrder) {
 			var hashes [][]byte
 			limited, cancel := context.WithTimeout(ctx, askLimit)
 			_ = channel.Ask(limited, server.Run, &nodes[i], Service, question{key, part}, &hashes) // Another node may answer.
 			cancel()
-			found.add(hashes)
+			found.Add(hashes)
 		}
-		missing = slices.DeleteFunc(missing, isFound)
+		missing = found.missing(missing)
 	}
 	if len(missing) > 0 {
 		return nil, fault.Hint(fault.New(fault.Failed, "nothing was changed, since no node that answers has the password of %s", missing[0].Key()),

@@ -23,12 +23,13 @@ func IsDone(ctx context.Context, server *local.Server, change Change) (bool, err
 	if change.IsGroup {
 		kind = shareduser.Group
 	}
+	name := shareduser.Escape(change.Name)
 	files, err := shareduser.Read(server.Root)
 	if err != nil {
 		return false, err
 	}
-	id, exists := files.ID(kind, change.Name)
-	row, err := server.Store.SharedUser(ctx, kind+" "+change.Name)
+	id, exists := files.ID(kind, name)
+	row, err := server.Store.SharedUser(ctx, kind+" "+name)
 	if err != nil {
 		return false, err
 	}

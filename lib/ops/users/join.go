@@ -7,6 +7,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/local"
+	"iwx/lib/shareduser"
 	"iwx/lib/sys/human"
 )
 
@@ -35,7 +36,7 @@ func CheckJoin(ctx context.Context, server *local.Server, request *cluster.JoinR
 		id, exists := ids[row.Key()]
 		owner := owners[fmt.Sprint(row.Kind, row.ID)]
 		switch {
-		case row.Deleted || row.System || exists && id == row.ID:
+		case row.Deleted || row.System || exists && id == row.ID || !exists && row.AliasOf != "" && ids[shareduser.User+" "+row.AliasOf] == row.ID:
 		case exists:
 			conflicts = append(conflicts, fmt.Sprintf("%s has ID %d on the manager and %d on the node", row.Key(), row.ID, id))
 		case owner != "":

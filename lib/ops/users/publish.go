@@ -3,12 +3,14 @@ package users
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
 	"time"
 
 	"iwx/lib/condition"
+	"iwx/lib/converge/storage"
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/shareduser"
@@ -69,11 +71,19 @@ func (p *Publisher) Find(ctx context.Context, last []condition.Condition) ([]con
 	if p.Switching() {
 		return last, nil
 	}
+	if p.settledAt.IsZero() { // This server may have been a node until now.
+		if err := shareduser.RefusePasswd(p.Server.Root, nil); err != nil {
+			return nil, err
+		}
+	}
 	now := signs{shareduser.Stamp(p.Server.Root), p.Head(), p.Server.LatestConfig()}
 	if now == p.settled && wait.Since(p.settledAt, p.Server.Now()) < restTime {
 		return last, nil
 	}
 	review, err := p.publish(ctx)
+	if errors.Is(err, shareduser.ErrDamaged) {
+		review, err = state.UserReview{Stamp: now.stamp, Damage: []string{err.Error()}}, nil
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -200,6 +210,8 @@ func (p *Publisher) queue(ctx context.Context, order shareduser.Order, review st
 		}
 		drafts = append(drafts, draft)
 	}
+	// A node would cache the server's refusal of a new member, so the server has to know first.
+	_ = storage.ForgetGroups(p.Server.Root) // GroupCache reports a failure.
 	first, err := p.Server.Store.AppendUserOrders(ctx, drafts, review)
 	if err != nil {
 		return 0, err

@@ -13,7 +13,6 @@ import (
 	"iwx/lib/cluster/pki"
 	"iwx/lib/local"
 	"iwx/lib/queue"
-	"iwx/lib/shareduser"
 	"iwx/lib/sys/daemon"
 )
 
@@ -34,19 +33,4 @@ func digestKey(server *local.Server) (queue.DigestKey, error) {
 		return nil, err
 	}
 	return queue.NewDigestKey(logKey.Seed()), nil
-}
-
-// Hashes returns the password hashes that this server has for the users in records, if they match their digests.
-func Hashes(root string, key queue.DigestKey, records []shareduser.Record) ([][]byte, error) {
-	files, err := shareduser.Read(root)
-	if err != nil {
-		return nil, err
-	}
-	var hashes [][]byte
-	for _, record := range records {
-		if hash := files.Hash(record.Name); shareduser.Digest(key, hash) == record.Password {
-			hashes = append(hashes, []byte(hash))
-		}
-	}
-	return hashes, nil
 }

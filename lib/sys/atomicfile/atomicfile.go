@@ -53,6 +53,24 @@ func Create(path string, mode fs.FileMode) (*File, error) {
 	return f, nil
 }
 
+// RemoveLeftovers removes the temporary files that killed writers of path have left. Nobody may be writing it now.
+func RemoveLeftovers(path string) error {
+	dir, base := filepath.Split(path)
+	entries, err := ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		if !strings.HasPrefix(entry.Name(), "."+base+".") || !strings.HasSuffix(entry.Name(), ".tmp") {
+			continue
+		}
+		if err := Remove(filepath.Join(dir, entry.Name())); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Write is os.File.Write; its error names the target.
 func (f *File) Write(data []byte) (int, error) {
 	n, err := f.File.Write(data)

@@ -63,6 +63,26 @@ func Activity(pid int) string {
 // List returns every process that can be seen.
 func List() ([]Process, error) { return list("/proc") }
 
+// UIDs returns the real, effective, saved and file system UIDs of all processes that have not ended.
+func UIDs() map[uint32]bool {
+	uids := map[uint32]bool{}
+	table, _ := List() // Without /proc, there is nothing to see.
+	for _, p := range table {
+		status, err := ReadFile("/proc/" + strconv.Itoa(p.PID) + "/status")
+		if err != nil || p.State == 'Z' && strings.Contains(string(status), "\nThreads:\t1\n") {
+			continue
+		}
+		_, line, _ := strings.Cut(string(status), "\nUid:")
+		line, _, _ = strings.Cut(line, "\n")
+		for field := range strings.FieldsSeq(line) {
+			if uid, err := strconv.ParseUint(field, 10, 32); err == nil {
+				uids[uint32(uid)] = true
+			}
+		}
+	}
+	return uids
+}
+
 // Threads returns the threads of a process, each with its own id as PID.
 func Threads(pid int) ([]Process, error) { return list("/proc/" + strconv.Itoa(pid) + "/task") }
 

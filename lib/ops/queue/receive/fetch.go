@@ -22,14 +22,13 @@ const askLimit = 30 * time.Second
 // secretFetcher gets the contents for the digests in entries. Whatever it returns has matched a digest in this server's
 // log, so it need not trust its sources.
 type secretFetcher struct {
-	server   *local.Server
-	key      queue.DigestKey
-	contents map[string][]byte // by digest
-	fetched  map[uint64]bool   // the entries whose secrets are in contents
+	server  *local.Server
+	secrets local.Secrets
+	fetched map[uint64]bool // the entries whose secrets it has asked for
 }
 
 func newSecretFetcher(server *local.Server) *secretFetcher {
-	return &secretFetcher{server: server, contents: map[string][]byte{}, fetched: map[uint64]bool{}}
+	return &secretFetcher{server: server, fetched: map[uint64]bool{}}
 }
 
 // fill returns the push of entry seq with the contents of its secrets. The manager keeps no old versions, so the latest
@@ -86,9 +85,9 @@ func (f *secretFetcher) fillItem(ctx context.Context, seq uint64, item *queue.It
 	if err := f.fetch(ctx, seq); err != nil {
 		return false, fmt.Errorf("cannot fetch the secret %s from the manager: %w", queue.Quote(item.Path), err)
 	}
-	content, found := f.contents[string(item.Content)]
+	content, found := f.secrets.Get(item.Content)
 	if !found {
-		content, found, err = storedSecret(ctx, f.server, f.key, *item)
+		content, found, err = storedSecret(ctx, f.server, f.secrets.Key, *item)
 	}
 	if !found && err == nil && f.server.IsManager() {
 		content, found, err = f.askNodes(ctx, *item)
@@ -106,28 +105,10 @@ func (f *secretFetcher) fetch(ctx context.Context, seq uint64) (err error) {
 	}
 	f.fetched[seq] = true
 	if f.server.IsManager() {
-		f.key, err = tracked.Key(f.server)
+		f.secrets.Key, err = tracked.Key(f.server)
 		return err
 	}
-	client, err := f.server.ManagerClient(ctx, nil, f.server.Now)
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	for from := 0; ; {
-		answer, err := client.Secrets(ctx, seq, from)
-		if err != nil {
-			return err
-		}
-		f.key = answer.Key
-		for _, content := range answer.Files {
-			f.contents[string(f.key.Of(content))] = content
-		}
-		if answer.Next <= from {
-			return nil
-		}
-		from = answer.Next
-	}
+	return f.secrets.Fetch(ctx, f.server, seq, 0)
 }
 
 // askNodes gets a secret from a node, for a manager that catches up.
@@ -138,9 +119,9 @@ func (f *secretFetcher) askNodes(ctx context.Context, secret queue.Item) ([]byte
 	}
 	for node := range slices.Chunk(nodes, 1) {
 		limited, cancel := context.WithTimeout(ctx, askLimit)
-		answer := tracked.AskNodes(limited, f.server, f.key, node, tracked.Question{Read: secret.Path})[0]
+		answer := tracked.AskNodes(limited, f.server, f.secrets.Key, node, tracked.Question{Read: secret.Path})[0]
 		cancel()
-		if answer.Error == "" && bytes.Equal(f.key.Of(answer.Content), secret.Content) {
+		if answer.Error == "" && bytes.Equal(f.secrets.Key.Of(answer.Content), secret.Content) {
 			return answer.Content, true, nil
 		}
 	}

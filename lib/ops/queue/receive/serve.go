@@ -37,7 +37,7 @@ func (s SecretServer) Secrets(ctx context.Context, node *cluster.Registration, s
 	}
 	answer := &cluster.Secrets{Key: key}
 	if order := shareduser.OrderOf(record); order != nil {
-		answer.Files, err = users.Hashes(s.Server.Root, key, order.Records)
+		answer.Files, answer.Next, err = users.HashesFor(ctx, s.Server, order, from)
 		return answer, err
 	}
 	push := record.Push()
