@@ -25,6 +25,8 @@ import (
 	"iwx/lib/ops/sites/upkeep"
 	"iwx/lib/ops/status"
 	"iwx/lib/ops/takeover/handover"
+	"iwx/lib/ops/takeover/sentry"
+	"iwx/lib/ops/users"
 	"iwx/lib/site/selftest"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/reserve"
@@ -86,6 +88,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 	readiness := &balancer.Readiness{Server: s, Log: log, Keeper: m.keeper, Mounts: m.mounts.Health}
 	stopped := &balancer.Stopped{Server: s, Cluster: known, Switching: switching}
 	accounts := &database.AccountCopier{Server: s, Log: log, Switching: switching}
+	groups := &users.GroupCache{Root: s.Root}
 	findWAL := func(ctx context.Context) error { return sitehost.FindWAL(ctx, s) }
 	closeHomes := s.Board.Watcher("homes", func(ctx context.Context, _ []condition.Condition) ([]condition.Condition, error) {
 		return sitehost.CloseHomes(ctx, s)
@@ -130,6 +133,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 		m.when("changes", m.hasStandby, m.shares.Watch),
 		m.periodic("flush", m.hasStandby, eachSecond, m.shares.Flush, "cannot write the shares to disk"),
 		m.periodic("lock grace", m.exportsShares, eachSecond, endLockGrace, "cannot end the grace period of lockd"),
+		m.periodic("group cache", m.exportsShares, eachSecond, groups.Update, "cannot tell the NFS server of changed groups"),
 		duty("first backup", m.backup.Run),
 		duty("another manager", m.lookout.Run),
 		duty("primary", primary.KeepWritable),
@@ -151,6 +155,7 @@ func (n *nodeDaemon) duties() []daemon.Member {
 	s, log := n.Server, n.log
 	readiness := &balancer.Readiness{Server: s, Log: log, Keeper: n.keeper, Mounts: n.mounts.Health, HasBaseline: n.hasBaseline}
 	secrets := &receive.SecretWatcher{Server: s, Log: log, Status: n.replayer.Status, Retry: n.replayer.Retry}
+	confirmer := sentry.Confirmer{Server: s, Creds: n.certificate.Creds}
 	return append([]daemon.Member{
 		duty("replay", n.replayer.Run),
 		duty("fetch", n.fetcher.Run),
@@ -179,6 +184,9 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		n.periodic("replica", n.hasReplica, daemon.Every(5*time.Second), n.copier.ResumeReplica, "cannot resume the replica"),
 		n.periodic("relay logs", n.hasReplica, eachSecond, replication.ReplicaOf(s).KeepRelayLogs, "cannot keep the relay logs"),
 		n.when("new mail", n.isStandby, n.copier.CopyNewMail),
+		n.while("confirmations", n.isStandby, func(ctx context.Context) error {
+			return daemon.Repeat(ctx, log, "cannot listen for the manager on cluster.port", eachSecond.OnError(5*time.Second), confirmer.Serve)
+		}),
 		duty("failover", n.sentry.Run),
 		n.when("fence test", n.hasFenceToTest, n.sentry.TestFence),
 

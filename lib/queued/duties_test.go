@@ -76,6 +76,7 @@ func trials() map[string]trial {
 		"channel":         after(hearManager, failRounds),
 		"report":          after(loadJournal, failRounds),
 		"traffic":         after(loadJournal, failRounds),
+		"confirmations":   after(becomeStandby, failRounds),
 		"site cleanup":    failRoundsInVirtualTime,
 		"another manager": failRoundsInVirtualTime,
 		"facts":           failRoundsInVirtualTime,

@@ -2,19 +2,25 @@ package handover
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"iwx/lib/alert"
 	"iwx/lib/cluster/failover"
+	"iwx/lib/cluster/standby"
 	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/ops/status"
 	"iwx/lib/ops/takeover"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/panics"
@@ -40,33 +46,20 @@ func Promoting(ctx context.Context, s *local.Server) bool {
 	return stored != nil && stored.Node != "" && takeover.Phase(stored.Phase) != takeover.Done
 }
 
-// bootWait is how long a manager without automatic failover looks for a successor, which may be booting too.
+// bootWait is how long a manager looks for a successor if it cannot expect an answer from its standby.
 const bootWait = 10 * time.Second
+
+const overrideHint = "start the standby; or, if you are sure that it has not taken over: iwx-standby failover override"
 
 // AwaitClearance returns when this manager may serve, or has found its successor. It waits only once per boot.
 func (l *Lookout) AwaitClearance(ctx context.Context, watchdog *daemon.Watchdog) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var helpers sync.WaitGroup
-	waiting, took := failover.Saved{}, wait.Stopwatch()
+	waiting, took, isOnConsole := failover.Saved{}, wait.Stopwatch(), false
 	err := wait.Until(ctx, wait.Every(time.Second), func() (bool, error) {
-		if err := l.checkReplaced(ctx); err != nil || l.Rules.Successor() != nil || l.Server.IsCleared() {
+		reason, err := l.reasonToWait(ctx, took())
+		if err != nil || reason == "" {
 			return true, err
-		}
-		if standby, err := l.Server.Store.Standby(ctx); err != nil || standby.Node == "" {
-			return true, err
-		}
-		c, err := l.Role.Profiles.LastOrLoad()
-		if err != nil || !c.HasStandby() {
-			return true, err
-		}
-		reason := ""
-		if spec := c.ManagerFailover(); spec.Armed() {
-			reason = failover.AskToServe(spec.Caller(ctx))
-		} else if took() < bootWait {
-			reason = "it is checking whether the standby has replaced it"
-		}
-		if reason == "" {
-			return true, nil
 		}
 		if waiting.Decision.State == "" {
 			daemon.Ready() // the boot must not wait
@@ -75,14 +68,18 @@ func (l *Lookout) AwaitClearance(ctx context.Context, watchdog *daemon.Watchdog)
 			}
 		}
 		if reason = "this manager is not serving yet: " + reason; reason != waiting.Decision.Reason {
-			const hint = "start the standby; or, if you are sure that it has not taken over: iwx-standby failover override"
-			waiting.Decision = failover.Decision{State: failover.Waiting, Problem: failover.Problem{Reason: reason, Hint: hint}}
-			l.Log.Warn(reason, "remedy", hint)
-			daemon.Status(reason)
+			waiting.Decision = failover.Decision{State: failover.Waiting, Problem: failover.Problem{Reason: reason, Hint: overrideHint}}
+			l.Log.Warn(reason, "remedy", overrideHint)
+			daemon.Status(reason + "; " + overrideHint)
+		}
+		if !isOnConsole && took() > 2*bootWait { // By then, the messages of the boot no longer scroll it away.
+			isOnConsole = true
+			l.tellConsole(reason)
 		}
 		if l.Role.delayClients(ctx, vip.Hold, time.Minute) == nil && !l.Server.Sandboxed() { // the quorum IP may be configured statically
 			_ = vip.DelayFiles(ctx, command.Run, time.Minute, l.Server.Identity.Address)
 		}
+		_ = l.Server.Board.Adopt() // The status says that this manager waits, whatever becomes of the board.
 		return false, waiting.Write(l.Server.Run)
 	})
 	if err == nil && l.Rules.Successor() == nil && waiting.Decision.State != "" && !l.Server.Sandboxed() {
@@ -92,6 +89,44 @@ func (l *Lookout) AwaitClearance(ctx context.Context, watchdog *daemon.Watchdog)
 	helpers.Wait()
 	_ = failover.Saved{}.Write(l.Server.Run)
 	return err
+}
+
+// reasonToWait returns why this manager must not serve yet, or "" if it may, or has been replaced.
+func (l *Lookout) reasonToWait(ctx context.Context, waited time.Duration) (string, error) {
+	if err := l.checkReplaced(ctx); err != nil || l.Rules.Successor() != nil || l.Server.IsCleared() {
+		return "", err
+	}
+	node, err := l.standbyNode(ctx)
+	if err != nil || node == nil {
+		return "", err
+	}
+	c, err := l.Role.Profiles.LastOrLoad()
+	if err != nil {
+		return "", err
+	}
+	if spec := c.ManagerFailover(); spec.Armed() {
+		return failover.AskToServe(spec.Caller(ctx)), nil
+	}
+	if standby.Confirm(ctx, l.apiOf(node), node.ID, l.Rules.Signer.CA.Cert, l.Server.Now()) == nil {
+		return "", nil
+	}
+	if !atomicfile.IsMissing(l.Server.StandbySeen) {
+		return "the standby " + node.Name + " has not confirmed that it has not taken over", nil
+	}
+	if waited < bootWait {
+		return "it is checking whether the standby has replaced it", nil
+	}
+	return "", nil
+}
+
+// tellConsole writes why this manager waits to the console, where somebody who looks for the cause of the outage sees it.
+func (l *Lookout) tellConsole(reason string) {
+	console, err := os.OpenFile(filepath.Join("/", l.Server.Root, "dev/console"), os.O_WRONLY|syscall.O_NOCTTY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return // Containers may have none.
+	}
+	defer console.Close()
+	fmt.Fprintf(console, "\r\niwx-queued: %s\r\nhint: %s\r\n", reason, overrideHint)
 }
 
 // bootAlerts reports only that this manager is waiting. Whatever else does not work yet follows from that.

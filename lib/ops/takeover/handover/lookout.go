@@ -16,10 +16,12 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/appliers"
 	"iwx/lib/ops/setup"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
@@ -38,6 +40,7 @@ type Lookout struct {
 	Role   *Role
 
 	serving bool // the API is listening
+	missed  int  // the checks in a row that have not reached the standby
 }
 
 // Run looks for a successor while this manager serves, until ctx ends. It also finishes undoing a failed switchover.
@@ -45,10 +48,56 @@ func (l *Lookout) Run(ctx context.Context) error {
 	l.serving = true
 	for wait.Sleep(ctx, wait.Beat(replacedCheck)) == nil {
 		_ = daemon.Round(ctx, l.Log, "cannot check whether there is another manager", l.checkReplaced)
+		_ = daemon.Round(ctx, l.Log, "cannot record whether the standby is reachable", l.recordStandby)
 		_ = daemon.Round(ctx, l.Log, "cannot check whether a switchover has failed", l.Role.retryUndo)
 		l.Role.endHold(ctx)
 	}
 	return nil
+}
+
+// standbyNode returns the server that could replace this manager, or nil. A promoted server lists itself for a while.
+func (l *Lookout) standbyNode(ctx context.Context) (*cluster.Registration, error) {
+	saved, err := l.Server.Store.Standby(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, node := range l.Rules.Members() {
+		if node.ID == saved.Node && node.Address != l.Server.Identity.Address {
+			return &node, nil
+		}
+	}
+	return nil, nil
+}
+
+// apiOf returns where a standby answers, both as a node and after a takeover.
+func (l *Lookout) apiOf(node *cluster.Registration) netip.AddrPort {
+	return netip.AddrPortFrom(node.Address, l.Rules.CurrentIdentity().Manager.Port())
+}
+
+// recordStandby records whether the next boot has to wait for the standby. It need not for one that is down, too old to
+// answer, or behind a firewall.
+func (l *Lookout) recordStandby(ctx context.Context) error {
+	const maxMissed = 2 // Its daemon may be restarting.
+	node, err := l.standbyNode(ctx)
+	if err != nil {
+		return err
+	}
+	seen := l.Server.StandbySeen
+	if node == nil {
+		return atomicfile.Remove(seen)
+	}
+	if sockets.TryDial(ctx, "tcp", l.apiOf(node).String(), replacedLimit) == nil {
+		l.missed = 0
+		if atomicfile.Exists(seen) {
+			return nil
+		}
+		return atomicfile.Write(seen, nil, 0o600)
+	}
+	l.missed++
+	if l.missed <= maxMissed || ctx.Err() != nil {
+		return nil
+	}
+	return atomicfile.Remove(seen)
 }
 
 // checkReplaced finds out whether another server has become the manager while this one was off, and records that. No node
@@ -91,12 +140,14 @@ func (l *Lookout) rivals(ctx context.Context) (list []rival, err error) {
 		return nil, err
 	}
 	quorum := l.Rules.CurrentIdentity().Manager
-	for _, n := range l.Rules.Members() {
-		if n.ID == standby.Node && n.Address != l.Server.Identity.Address { // a promoted server lists itself for a while
-			// Without a claim, a manager that nodes connect to leaves the question to them.
-			r := cluster.Rival{Later: !l.Rules.Polled(), Reason: fmt.Sprintf("its standby %s is responding as the manager", n.Name)}
-			list = append(list, rival{r, netip.AddrPortFrom(n.Address, quorum.Port())})
-		}
+	node, err := l.standbyNode(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if node != nil {
+		// Without a claim, a manager that nodes connect to leaves the question to them.
+		r := cluster.Rival{Later: !l.Rules.Polled(), Reason: fmt.Sprintf("its standby %s is responding as the manager", node.Name)}
+		list = append(list, rival{r, l.apiOf(node)})
 	}
 	_, here := host.Facts{Addresses: addresses}.Find(quorum.Addr())
 	if l.Server.Sandboxed() { // an address belongs to whoever listens there

@@ -1,5 +1,5 @@
 // Package sentry is a node's part in automatic failover. It gathers the facts for the decisions of package failover,
-// and starts the takeover.
+// and starts the takeover. On any standby, it also answers a manager that has booted.
 package sentry
 
 import (
