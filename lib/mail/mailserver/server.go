@@ -276,11 +276,14 @@ func (p Places) dirs() []string {
 }
 
 // Found returns the settings of Postfix below a root directory with which somebody receives mail for
-// others than the server's own users. It fails if Postfix is not installed.
+// others than the server's own users. It fails if Postfix is not installed, or has virtual domains that iwx would displace.
 func Found(ctx context.Context, root string) (settings []string, err error) {
 	p := PlacesAt(root)
 	if !hasPostfix() {
 		return nil, lacks("Postfix")
+	}
+	if err := checkNoOwnDomains(ctx, p); err != nil {
+		return nil, err
 	}
 	out, err := p.postconf(ctx, "-n")
 	for line := range strings.Lines(out) {
