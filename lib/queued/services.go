@@ -18,6 +18,7 @@ import (
 	"iwx/lib/ops/sites/purge"
 	"iwx/lib/ops/sites/upkeep"
 	"iwx/lib/ops/users"
+	"iwx/lib/ops/users/crontabs"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/site"
@@ -124,5 +125,6 @@ func (n *nodeDaemon) serveChannel(ctx context.Context) error {
 	services[pathtest.Service] = channel.Answering(pathtest.Participant{Sandboxed: n.Sandboxed(), Log: n.log}.Test)
 	services[tracked.Service] = tracked.Serve(n.Paths)
 	services[users.Service] = users.Serve(n.Root)
+	services[crontabs.Service] = crontabs.Serve(n.Server)
 	return n.link.Run(ctx, services)
 }

@@ -11,6 +11,7 @@ import (
 	"iwx/lib/ops/sites/upkeep"
 	"iwx/lib/ops/status"
 	"iwx/lib/ops/users"
+	"iwx/lib/ops/users/crontabs"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/systemd"
 )
@@ -33,6 +34,7 @@ func (m *managerDaemon) watchers() []watcher {
 	publisher := &users.Publisher{Server: m.Server, Switching: m.role.Switching, Head: m.rules.Head}
 	return append(m.commonWatchers(m.arrivals, m.role.Switching),
 		watcher{"users", always, daemon.Every(time.Second).OnError(10 * time.Second), publisher.Find},
+		watcher{"crontabs", always, daemon.Every(2 * time.Second).OnError(10 * time.Second), crontabs.Keeper{Server: m.Server, Serving: m.role.Serving}.Find},
 	)
 }
 

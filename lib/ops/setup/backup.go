@@ -205,6 +205,10 @@ func (here *Host) CollectBackup(work string) (b Backup, err error) {
 		files = append(files, statebackup.File{Name: BackupExecs + "/" + name, Mode: 0o600, Open: open})
 	}
 
+	if files, err = here.addCrontabs(files, work); err != nil {
+		return b, err
+	}
+
 	// The files that the settings name, and the templates.
 	if settings, err := conf.Load(here.Ctx, here.Paths.Config); err == nil {
 		here.Config = settings

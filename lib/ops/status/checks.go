@@ -19,6 +19,7 @@ import (
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/ops/sites/certstatus"
 	"iwx/lib/ops/sites/sitehost"
+	"iwx/lib/ops/users/crontabs"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
 )
@@ -63,6 +64,8 @@ func (r *inspection) managerChecks() []check {
 		{"baseline", r.reportBaseline},
 		{"cron", r.ask(sitehost.CronConditions)},
 		{"held jobs", r.ask(sitehost.HeldJobConditions)},
+		{"crontabs", r.ask(crontabs.CronConditions)},
+		{"former managers' crontabs", r.ask(crontabs.Conditions)},
 		{"network", r.reportNetwork},
 		{"balancer", r.reportBalancer},
 		{"failover", r.reportFailover},

@@ -233,6 +233,9 @@ func (u *unpacked) putInPlace(here *setup.Host) error {
 			return err
 		}
 	}
+	if err := u.placeCrontabs(here); err != nil {
+		return err
+	}
 	if err := adhoc.MergeHistory(here.Paths, u.Path(setup.BackupExecs)); err != nil {
 		return err
 	}

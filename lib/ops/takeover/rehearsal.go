@@ -19,6 +19,9 @@ const (
 
 // askReady fails if the manager would refuse to hand over.
 func (p *promotion) askReady() error {
+	if err := p.copyCrontabs(); err != nil {
+		return err
+	}
 	_, err := p.client.Mirror(p.Ctx, p.recipient, ReadyShare, false)
 	return err
 }

@@ -25,6 +25,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/setup"
+	"iwx/lib/ops/users/crontabs"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
@@ -264,6 +265,9 @@ func (quiet) Warnf(string, ...any)        {}
 func (r *rejoining) resign() error {
 	if !r.isStillManager() {
 		return nil
+	}
+	if err := crontabs.Retire(r.Ctx, r.Server); err != nil {
+		return err
 	}
 	if dir := filepath.Join(r.plan.Aside, "databases"); r.plan.Databases {
 		done := r.AnnounceIfSlow("dump this server's databases")

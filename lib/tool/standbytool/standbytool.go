@@ -32,4 +32,6 @@ type grammar struct {
 	Rejoin   Rejoin      `cmd:"" help:"On the old manager: become the standby, and merge the mail and files that only it has."`
 	Rebuild  rebuildVerb `cmd:"" help:"On the standby: replace the database replica with a new copy."`
 	Failover Failover    `cmd:"" help:"Arm, pause or test automatic failover."`
+
+	FetchCrontabs fetchCrontabsVerb `cmd:"" group:"repair" help:"On the manager: take over the crontabs that users with a shared home have on a node."`
 }

@@ -62,7 +62,8 @@ func (l *Lookout) AwaitClearance(ctx context.Context, watchdog *daemon.Watchdog)
 			return true, err
 		}
 		if waiting.Decision.State == "" {
-			daemon.Ready() // the boot must not wait
+			l.Role.holdCrontabs(ctx) // cron(8) starts once this daemon is ready
+			daemon.Ready()           // the boot must not wait
 			for _, run := range []func(context.Context) error{watchdog.Member().Run, l.bootAlerts().Run} {
 				helpers.Go(func() { _ = panics.Catch(func() error { return run(ctx) }) })
 			}

@@ -184,6 +184,7 @@ func (l *Lookout) noPredecessorLeft(ctx context.Context) (bool, error) {
 // error with which the daemon ends; systemd starts it again only if the profile is not taken back.
 func (r *Role) GiveUp(ctx context.Context, successor *cluster.Successor) error {
 	defer r.releaseClients(ctx)
+	r.retireCrontabs(ctx)
 	if used, _ := replication.OnManager(ctx, r.Server.Latest()); used {
 		_ = daemon.Try(ctx, r.Log, "MariaDB would restart writable", func(context.Context) error { return replication.ReplicaOf(r.Server).Hold() })
 	}

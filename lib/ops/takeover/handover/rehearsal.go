@@ -24,6 +24,9 @@ func (r *Role) CheckReplaceable(ctx context.Context) error {
 	if err := r.Server.Store.MayAppend(ctx); err != nil {
 		return cannotSwitch(err)
 	}
+	if err := r.checkCrontabs(ctx); err != nil {
+		return cannotSwitch(err)
+	}
 
 	// Without iwx-lb daemon, nothing would empty the engine, or fill it again after a failed switchover.
 	switch err := balancer.CheckStopped(ctx, r.Server); {

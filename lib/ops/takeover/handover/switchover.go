@@ -32,6 +32,7 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/ops/users"
+	"iwx/lib/ops/users/crontabs"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
@@ -54,6 +55,7 @@ type Role struct {
 	ended          atomic.Pointer[cluster.Successor]
 	handing        sync.Mutex                   // held while a switchover or its rehearsal uses switchBackup
 	holdEnds       atomic.Pointer[time.Time]    // when the delay of clients after Undo is over; nil without one
+	takesCrontabs  atomic.Pointer[string]       // the ID of the standby that has last asked for the crontabs
 	beforeMailCopy atomic.Pointer[func() error] // stops mail, once; nil outside a switchover
 }
 
@@ -184,6 +186,9 @@ func (r *Role) handOver(conn *os.File, to *cluster.Registration) {
 func (r *Role) stopServing(ctx context.Context, to *cluster.Registration, file string) error {
 	r.countRequests(ctx) // most of them, before anybody waits
 
+	if err := crontabs.Hold(ctx, r.Server); err != nil {
+		return err
+	}
 	delayErr := r.drainVisitors(ctx)
 	if delayErr != nil {
 		r.Log.Warn("clients will be refused during the switchover", "error", delayErr)

@@ -183,6 +183,7 @@ func (c *Copier) copyShares(ctx context.Context, spec *standby.Spec, recipient s
 		if _, err := c.Client.Mirror(ctx, recipient, "", false); err != nil {
 			return err
 		}
+		c.copyCrontabs(ctx, spec, recipient)
 		c.transfer(recipient, func(m *standby.Mirror) { _, err = m.Run(ctx, spec) })
 		c.checkStandby(ctx, spec, recipient, true, &result)
 		if err == nil { // Catch up before the report, or a slow run would end as an old mirror.

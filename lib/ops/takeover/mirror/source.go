@@ -26,6 +26,7 @@ import (
 	"iwx/lib/ops/appliers"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/ops/takeover/handover"
+	"iwx/lib/ops/users/crontabs"
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
@@ -80,6 +81,8 @@ func (s *Source) Serve(ctx context.Context, id string, req *cluster.MirrorReques
 		return nil, s.Role.CheckServing()
 	case req.Share == takeover.UsesShare:
 		return s.serveUses(ctx)
+	case req.Share == crontabs.Share:
+		return s.Role.ServeCrontabs(ctx, id)
 	case req.Share == takeover.ReadyShare:
 		return nil, s.Role.CheckReplaceable(ctx)
 	case req.Share == takeover.RehearsalShare:
