@@ -15,7 +15,7 @@ func TestAddressesInExamples(t *testing.T) {
 		{".Li manager", ``, `listen ADDRESS:80`},
 		{".Li web1", `add web1 --ssh root@ADDRESS|"node":"web1".*"address":"ADDRESS`, ``},
 		{".Li web2", `add web2 --ssh root@ADDRESS`, `\.Li root@ADDRESS`},
-		{"unused: the quorum IP", `quorum[- ](ip|IP) ADDRESS|ADDRESS:248[02]|ssh root@ADDRESS iwx-`, `session_server=ADDRESS|^bind ADDRESS`},
+		{"unused: the quorum IP", `quorum[- ](ip|IP) ADDRESS|ADDRESS:248[02]|ssh root@ADDRESS iwx-|lmtp:inet:\[ADDRESS`, `session_server=ADDRESS|^bind ADDRESS`},
 		{"unused: the virtual IP", `virtual IP ADDRESS|--resolve \S+:ADDRESS|^https? +ADDRESS`, `vip add ADDRESS$|http://ADDRESS/`},
 	}
 	const anyAddress = `192\.0\.2\.\d+`

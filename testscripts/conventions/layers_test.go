@@ -56,7 +56,7 @@ func layers() [][]string {
 		// what sites, mail and DNS add to a server, and applying its profile
 		{"lib/ops/sites/reload", "lib/ops/sites/drift", "lib/ops/sites/certstatus", "lib/ops/sites/sitehost", "lib/ops/mail", "lib/ops/dns", "lib/ops/appliers"},
 		// the balancer's daemon, and its clients
-		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer"},
+		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer/delivery", "lib/ops/balancer"},
 		// commands and files for the nodes
 		{"lib/ops/users", "lib/ops/users/crontabs", "lib/ops/node/adhoc", "lib/ops/queue/entries", "lib/ops/queue/catchup", "lib/ops/queue/tracked", "lib/ops/queue/receive", "lib/ops/queue/pushes"},
 		// setting up and inspecting a server, and making it the manager

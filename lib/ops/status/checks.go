@@ -11,6 +11,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	lbclient "iwx/lib/ops/balancer/client"
+	"iwx/lib/ops/balancer/delivery"
 	dnsops "iwx/lib/ops/dns"
 	mailops "iwx/lib/ops/mail"
 	"iwx/lib/ops/node/maintenance"
@@ -68,6 +69,7 @@ func (r *inspection) managerChecks() []check {
 		{"former managers' crontabs", r.ask(crontabs.Conditions)},
 		{"network", r.reportNetwork},
 		{"balancer", r.reportBalancer},
+		{"mail delivery", r.ask(delivery.Conditions)},
 		{"failover", r.reportFailover},
 		{"this server", r.ask(managerConditions)},
 		{"backlog", r.ask(catchup.Conditions)},

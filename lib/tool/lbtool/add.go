@@ -32,6 +32,9 @@ func (v *addVerb) Run(c *cli.Context, b *balancing) error {
 	if err != nil {
 		return err
 	}
+	if err := v.followDelivery(c, b, policies); err != nil {
+		return err
+	}
 	var added, same []lb.Policy
 	if err := b.Change(c, func(setup *lb.Setup) error {
 		added, same = nil, nil

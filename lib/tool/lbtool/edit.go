@@ -26,6 +26,9 @@ func (v *editVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := v.checkDelivery(c, b, policies); err != nil {
+		return err
+	}
 	var edited []lb.Policy
 	err = b.Change(c, func(setup *lb.Setup) error {
 		edited = nil
