@@ -11,6 +11,7 @@ import (
 // ChannelRequest opens a node's channel; see package channel. The answer is the connection.
 type ChannelRequest struct {
 	Instance string `json:"instance"`
+	Tunnel   bool   `json:"tunnel,omitempty"` // instead, open the connection over which the node reaches the manager's caches
 }
 
 // OutputService is the service in a channel that answers a queue.OpID with an attempt.SoFar.
@@ -34,7 +35,7 @@ func (m *Manager) OpenChannel(ctx context.Context, id string, remote netip.Addr,
 	if err != nil {
 		return nil, err
 	}
-	return m.Channel(id)
+	return m.Channel(id, req.Tunnel)
 }
 
 // Epoch returns the manager's present epoch.

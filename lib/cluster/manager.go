@@ -135,8 +135,8 @@ type Manager struct {
 	// Health is the daemon's last diagnosis of this server.
 	Health atomic.Pointer[failover.Health]
 
-	// Channel returns a connection that becomes the node's channel. nil: there are none.
-	Channel func(id string) (*os.File, error)
+	// Channel returns a connection that becomes the node's channel, or its tunnel. nil: there are none.
+	Channel func(id string, tunnel bool) (*os.File, error)
 
 	// Pulse passes on the state of a member's listening sockets. It does not block for
 	// long, and may lose a pulse: load balancing then asks again. nil: there is none.

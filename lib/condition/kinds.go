@@ -59,6 +59,7 @@ const (
 	KindFiles           = "files"            // site files or mailboxes are missing
 	KindDatabases       = "databases"        // sites cannot use their databases
 	KindBufferPool      = "buffer pool"      // the database server reads too much from the disk
+	KindCaches          = "caches"           // the nodes cannot use a Redis, Valkey or Memcached of the manager; the item names it
 	KindCron            = "cron"             // no server runs the sites' jobs
 	KindZones           = "zones"            // their records disagree with the cluster, or an outside secondary lacks them
 	KindDNSSEC          = "dnssec"           // the keys of a signed zone, and its DS record

@@ -258,6 +258,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		c.addWeb(&profile)
 		c.addLocalhost(&profile)
 		c.addStandardLocalhost(&profile)
+		c.addCaches(&profile)
 		c.addPasswords(&profile)
 		c.addHiddenProcesses(&profile)
 		// Some nodes alert the administrators when the manager is silent.

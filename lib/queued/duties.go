@@ -170,6 +170,7 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		duty("tell", n.showStatus),
 		duty("jobs", n.jobs.Run),
 		duty("channel", n.serveChannel),
+		n.periodic("caches", n.hasCaches, daemon.Every(time.Second), n.caches.Update, "cannot forward the manager's caches"),
 		n.while("mail guard", n.hasMail, (&mailnode.Guard{Server: s, Log: log, Creds: n.certificate.Creds}).Run),
 		duty("traffic", func(ctx context.Context) error {
 			if n.replayer.WaitLoaded(ctx) != nil { // The counter needs the epoch.

@@ -149,7 +149,10 @@ func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 	if m.hub, err = channel.NewHub(rules, log); err != nil {
 		return nil, err
 	}
-	rules.Channel = func(node string) (*os.File, error) {
+	rules.Channel = func(node string, tunnel bool) (*os.File, error) {
+		if tunnel {
+			return m.openTunnel(c, node)
+		}
 		return standby.Converse(c, log, "a node's channel", func(conn *os.File) error { return m.hub.Attach(c, node, conn) })
 	}
 	if m.jobs, err = upkeep.NewCronJobs(s, log, func() bool { return !m.role.Switching() }); err != nil {

@@ -21,6 +21,7 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/nodestatus/logs"
 	"iwx/lib/ops/balancer"
+	"iwx/lib/ops/caches"
 	"iwx/lib/ops/node/maintenance"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/sites/drift"
@@ -54,6 +55,7 @@ type nodeDaemon struct {
 	departure *setup.Departure
 	jobs      *upkeep.CronJobs
 	link      *channel.Link
+	caches    *caches.Forwarder
 	traffic   *logs.TrafficCounter
 	copier    *mirror.Copier
 	sentry    *sentry.Sentry
@@ -97,9 +99,13 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 	n.mounts.OnStale = d.keeper.Retry
 	n.link = channel.NewLink(channel.Node{TLS: pki.NodeChannel(id.LogKey, d.certificate.Creds), Log: log},
 		func(ctx context.Context) (io.ReadWriteCloser, error) { return n.client.Channel(ctx, instance) })
+	tunnel := channel.NewTunnel(pki.NodeChannel(id.LogKey, d.certificate.Creds),
+		func(ctx context.Context) (io.ReadWriteCloser, error) { return n.client.Tunnel(ctx, instance) })
+	n.caches = &caches.Forwarder{Lifetime: c, Log: log, Tunnel: tunnel, Profile: d.keeper.Desired}
 	n.fetcher.Epoch = func(epoch uint64) {
 		n.mounts.SetEpoch(epoch)
 		n.link.Heard(epoch)
+		tunnel.Heard(epoch)
 	}
 	exit := &balancer.Exit{}
 	d.guard.Pools, d.guard.Changed = exit, changed

@@ -35,6 +35,7 @@ func (m *managerDaemon) watchers() []watcher {
 	return append(m.commonWatchers(m.arrivals, m.role.Switching),
 		watcher{"users", always, daemon.Every(time.Second).OnError(10 * time.Second), publisher.Find},
 		watcher{"crontabs", always, daemon.Every(2 * time.Second).OnError(10 * time.Second), crontabs.Keeper{Server: m.Server, Serving: m.role.Serving}.Find},
+		watcher{"caches", always, daemon.Every(30 * time.Second), m.caches().Find},
 	)
 }
 

@@ -39,8 +39,8 @@ func (s *Server) mirror(w http.ResponseWriter, r *http.Request, node string) {
 	a.file.Close() // program is a duplicate
 	// The connection lasts long, so it does not count towards the node's limit.
 	group := sockets.Group{Name: r.URL.Path + " of " + node, Limit: 1}
-	if r.URL.RequestURI() == pathExpress {
-		group.Name = pathExpress + " of " + node
+	if uri := r.URL.RequestURI(); uri == pathExpress || uri == pathTunnel {
+		group.Name = uri + " of " + node
 	}
 	r.Context().Value(peerKey{}).(*rawConn).Move(group)
 	conn, buffered, err := http.NewResponseController(w).Hijack()
@@ -104,7 +104,18 @@ func (c *Client) upgrade(ctx context.Context, req *cluster.MirrorRequest) (io.Re
 
 // Channel opens the connection for this node's channel, which ends with ctx.
 func (c *Client) Channel(ctx context.Context, instance string) (io.ReadWriteCloser, error) {
-	conn, err := c.connect(ctx, cluster.PathChannel, &cluster.ChannelRequest{Instance: instance})
+	return c.openChannel(ctx, cluster.PathChannel, &cluster.ChannelRequest{Instance: instance})
+}
+
+const pathTunnel = cluster.PathChannel + "?tunnel"
+
+// Tunnel opens the connection for this node's channel.Tunnel, which ends with ctx.
+func (c *Client) Tunnel(ctx context.Context, instance string) (io.ReadWriteCloser, error) {
+	return c.openChannel(ctx, pathTunnel, &cluster.ChannelRequest{Instance: instance, Tunnel: true})
+}
+
+func (c *Client) openChannel(ctx context.Context, path string, req *cluster.ChannelRequest) (io.ReadWriteCloser, error) {
+	conn, err := c.connect(ctx, path, req)
 	if conn == nil && err == nil {
 		err = errors.New("the manager has not upgraded the connection")
 	}

@@ -1,6 +1,7 @@
 // Package api transports the messages of package cluster over HTTPS. It has the manager's
 // server and the nodes' client. They use TLS 1.3, HTTP/1.1 and JSON. A node keeps up to three
-// connections: one for the open poll, two for the rest. A fourth carries its channel (package channel).
+// connections: one for the open poll, two for the rest. A fourth carries its channel, and a fifth its tunnel
+// (package channel).
 //
 // Anybody can connect. For a peer without a member's certificate, the number and the life of
 // its connections and the processor for its handshake are limited. Members never wait for such
@@ -213,8 +214,8 @@ func (s *Server) member(w http.ResponseWriter, r *http.Request, node, path strin
 			s.Log.Error("cannot remove a read deadline", "error", err)
 		}
 	}
-	if r.URL.RequestURI() == pathExpress { // It must not wait for the mirror's long transfer.
-		path = pathExpress
+	if uri := r.URL.RequestURI(); uri == pathExpress || uri == pathTunnel { // These must not wait for the mirror or the channel.
+		path = uri
 	}
 	if path != cluster.PathPoll {
 		done, ok := s.limits.acquire(r.Context().Done(), node+" "+path, 1)

@@ -8,6 +8,8 @@
 //
 // Calls are HTTP/2 streams within the session, with the node as the server. Each has its own flow control, so a tool that
 // reads slowly only delays its own call. A tool reaches the manager's daemon through a Unix socket: see Dial and Hub.
+//
+// A node calls the manager over a second such connection; see Tunnel.
 package channel
 
 import (

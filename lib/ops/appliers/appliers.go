@@ -16,6 +16,7 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/lb/relay"
 	"iwx/lib/local"
+	"iwx/lib/ops/caches"
 	dnsops "iwx/lib/ops/dns"
 	mailops "iwx/lib/ops/mail"
 	"iwx/lib/ops/sites/reload"
@@ -33,6 +34,7 @@ func all(s *local.Server, now func() time.Time, turn reload.AskTurn) []desired.A
 		storageAppliers(s, now),
 		standbyAppliers(s),
 		sitehost.Appliers(s, now, turn),
+		caches.Appliers(),
 		mailops.Appliers(s, now),
 		dnsops.Appliers(s, now),
 	)

@@ -81,7 +81,7 @@ func (s server) byKind() map[string]func() []service {
 		// These are settings of the kernel, of iwx-queued or of a service above.
 		cluster.KindManager: nil, desired.KindWatch: nil, alert.Kind: nil, statebackup.CopyKind: nil, firewall.Kind: nil,
 		vip.Kind: nil, failover.Kind: nil, siteitem.KindClientAddress: nil, siteitem.KindPasswords: nil, siteitem.KindSelfTest: nil,
-		siteitem.KindHiddenProcesses: nil,
+		siteitem.KindHiddenProcesses: nil, desired.KindCache: nil,
 
 		// These have conditions of their own: storage, and replica. iwx stops the standby's MariaDB to copy into it.
 		storage.KindMount: nil, standby.Kind: nil,

@@ -107,7 +107,7 @@ func (here *Host) checkChanges(changes []Change, dryRun bool) error {
 	if here.Config, err = f.Config(); err != nil {
 		return err
 	}
-	if invalid == nil && here.Config.Database != before.Database {
+	if invalid == nil && !reflect.DeepEqual(here.Config.Database, before.Database) {
 		if err := database.CheckVerification(here.Root, here.Config.Database); err != nil {
 			return err
 		}

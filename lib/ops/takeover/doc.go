@@ -45,6 +45,8 @@
 // Each action is a method of the same name. install.go has what install shares with a restore, and ownlog.go what prepare
 // takes from this node's own state.
 //
+// Copy rest, install and serve also move the caches on the manager's loopback (caches.go).
+//
 // Mount also begins to promote the replica, so the action of that name only waits for the result.
 //
 // In the phase standby, this server is still a node, and after a failed switchover the manager serves again. Released

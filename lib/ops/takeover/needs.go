@@ -30,6 +30,7 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/caches"
 	"iwx/lib/ops/setup"
 	"iwx/lib/site/account"
 	"iwx/lib/snapshot"
@@ -62,6 +63,8 @@ type Uses struct {
 	Peers   []netip.Addr     `json:"peers"`           // all servers but the standby
 
 	MariaDB database.Behaviour `json:"mariadb,omitempty"` // if the sites use the manager's
+
+	Caches caches.Configurations `json:"caches,omitempty"` // those that the nodes forward
 
 	Stationary
 }
@@ -313,6 +316,9 @@ func FindUses(ctx context.Context, s *local.Server, c *desired.Cluster) (u Uses,
 	if used, _ := replication.OnManager(ctx, s); used {
 		u.MariaDB = readBehaviour(ctx, s)
 	}
+	if u.Caches, err = caches.ReadConfigurations(forwardedCaches(s)); err != nil {
+		return u, err
+	}
 	if u.Stationary, err = findStationary(ctx, s, c); err != nil {
 		return u, err
 	}
@@ -356,7 +362,7 @@ func FindLacks(ctx context.Context, s *local.Server, u *Uses) (list []cluster.La
 		}
 		cancel()
 	}
-	return list, ctx.Err()
+	return append(list, u.Caches.Lacks()...), ctx.Err()
 }
 
 // readBehaviour returns nothing for a MariaDB that does not answer, which the check of the replica reports.

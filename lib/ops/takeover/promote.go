@@ -450,6 +450,9 @@ func (p *promotion) describe() error {
 	if err != nil {
 		return err
 	}
+	if err := p.printLeftBehind(); err != nil {
+		return err
+	}
 	return p.owed.print(p.Host, "the manager")
 }
 
@@ -528,6 +531,9 @@ func (p *promotion) prepare() error {
 // install makes this server the manager.
 func (p *promotion) install() error {
 	node := p.Identity.NodeID
+	if err := p.emptyCaches(); err != nil {
+		return err
+	}
 	if err := p.keepOwnSettings(); err != nil {
 		return err
 	}

@@ -102,7 +102,7 @@ func Rejoin(here *setup.Host, o RejoinOptions) error {
 	if err := atomicfile.WriteJSON(file, r.plan); err != nil {
 		return err
 	}
-	for _, step := range []func() error{r.resign, r.resumeViews, r.keepReserve, r.join, r.adoptItems, r.settleUnits, r.offerDatabases, r.merge} {
+	for _, step := range []func() error{r.retireCaches, r.resign, r.resumeViews, r.keepReserve, r.join, r.adoptItems, r.settleUnits, r.offerDatabases, r.merge} {
 		if err := step(); err != nil {
 			return fault.Hint(err, "%s\nnothing has been lost; to continue: iwx-standby rejoin", fault.HintOf(err))
 		}

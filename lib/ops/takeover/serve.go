@@ -41,6 +41,7 @@ func (p *promotion) serve() error {
 	if err != nil {
 		return err
 	}
+	p.startCaches()
 	if p.HasSystemd() && !p.QueueDaemon().Runs() { // else the daemon has done it
 		if err := p.beginServing(&balancing); err != nil {
 			return err

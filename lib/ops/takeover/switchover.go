@@ -199,6 +199,9 @@ func (p *promotion) copyRest() (err error) {
 			return fault.Hint(err, "%s\nthe manager keeps serving; to try again: iwx-standby promote", fault.HintOf(err))
 		}
 	}
+	if err := p.copyCaches(); err != nil {
+		return err
+	}
 	var mirror standby.Mirror
 	if !p.known.Force {
 		mirror.ScanLimit = longCopy

@@ -185,6 +185,8 @@ type Database struct {
 	Login  string `toml:"login" scope:"cluster" default:"" rule:"path" doc:"File with the database administrator's credentials, in the format of mariadb --defaults-extra-file. This user needs all privileges, with GRANT OPTION; for MySQL, see iwx-database(7). Leave it empty if the server runs on the manager, where root needs no password."`
 
 	Localhost bool `toml:"localhost" scope:"cluster" default:"false" doc:"Forward MariaDB's standard socket and 127.0.0.1:3306 on the nodes to database.server, for your own applications. iwx-cluster-setup enable localhost sets this."`
+
+	LocalhostCaches []string `toml:"localhost_caches" scope:"cluster" rule:"local_cache" doc:"Caches on the manager's loopback that the nodes forward, such as [\"redis:6379\"]. Each is redis, valkey or memcached, with its port. iwx-cluster-setup enable localhost sets this."`
 }
 
 // Endpoint returns the name or address of the server, and its port.

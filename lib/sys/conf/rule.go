@@ -52,6 +52,12 @@ func (k Key) check(text string) (wrong string) {
 		if slices.Contains([]string{"localhost", "127.0.0.1", "::1"}, name) {
 			return fmt.Sprintf("%q refers to a different machine on each server: use an address that all of them can reach, such as the quorum IP", text)
 		}
+	case "local_cache":
+		name, port, _ := strings.Cut(text, ":")
+		number, failed := strconv.ParseUint(port, 10, 16)
+		if failed != nil || number == 0 || !slices.Contains([]string{"redis", "valkey", "memcached"}, name) {
+			return fmt.Sprintf("%q is not redis, valkey or memcached with a port, such as redis:6379", text)
+		}
 	case "size":
 		if _, err := input.Size(text); err != nil {
 			return fmt.Sprintf("%q is not a size such as 512M or 2G", text)

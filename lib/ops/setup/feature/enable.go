@@ -33,6 +33,7 @@ type Enabling struct {
 	server    *local.Server
 	installer *Installer
 	settings  [][2]string // keys and values to add to iwx.toml
+	caches    []string    // the coming value of database.localhost_caches
 	nodes     []cluster.Node
 }
 
@@ -58,7 +59,12 @@ func Prepare(ctx context.Context, s *local.Server, names []string) (*Enabling, e
 	all := slices.DeleteFunc(Names(), func(name string) bool { return !slices.Contains(requested, name) && !slices.Contains(before, name) })
 	e := &Enabling{Enabled: all, ctx: ctx, server: s, installer: NewInstaller(ctx, s, s.Paths)}
 	e.installer.closeDatabasePort = e.closeDatabasePort
-	if e.Needs, err = NeedsOf(ctx, s, requested); err != nil {
+	coming := s
+	if slices.Contains(requested, "localhost") {
+		coming = withCaches(s)
+		e.caches = coming.Config.Database.LocalhostCaches
+	}
+	if e.Needs, err = NeedsOf(ctx, coming, requested); err != nil {
 		return nil, err
 	}
 	queued, err := inBaseline(ctx, s.Store)

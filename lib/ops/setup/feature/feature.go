@@ -31,7 +31,7 @@ func All() []Feature {
 		{"php", "PHP-FPM and common extensions"},
 		{"cache", "Varnish, for the page cache of sites"},
 		{"database", "MariaDB, with a replica on the standby"},
-		{"localhost", "the manager's MariaDB as localhost on the nodes"},
+		{"localhost", "the manager's MariaDB and caches as localhost on the nodes"},
 		{"mail", "Postfix, Dovecot and rspamd"},
 		{"backups", "restic, for snapshots"},
 		{"firewall", "nftables rules that close the internal ports"},
@@ -126,6 +126,7 @@ func NeedsOf(ctx context.Context, s *local.Server, features []string) (Needs, er
 			}
 		case "localhost":
 			n.Manager = append(n.Manager, socketProgram)
+			n.Manager = append(n.Manager, cacheNames(s)...)
 		case "mail":
 			n.All, n.Manager = append(n.All, "postfix", "dovecot", "sasl"), append(n.Manager, "rspamd", "postsrsd")
 		case "backups":

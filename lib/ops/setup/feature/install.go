@@ -39,7 +39,7 @@ func programs() []program {
 	service := func(unit func(*host.Family) string) func(*Installer) []installer.Step {
 		return func(i *Installer) []installer.Step { return []installer.Step{i.startStep(unit(i.family))} }
 	}
-	return []program{
+	list := []program{
 		{name: "nfs-server", packages: has{host.NFSServer}},
 		{name: "ceph", packages: has{host.CephClient}},
 		{name: "rsync", packages: has{host.Rsync}},
@@ -64,6 +64,7 @@ func programs() []program {
 		{name: "restic", packages: has{host.Restic}, check: runs("restic", "version")},
 		{name: "reserve"},
 	}
+	return append(list, cachePrograms()...)
 }
 
 // Programs returns the names of the programs that Installer can set up.

@@ -82,6 +82,7 @@ func (e *Enabling) closeDatabasePort() error {
 // planLocalhost returns the lines of Plan for the feature localhost.
 func (e *Enabling) planLocalhost() (lines []string, err error) {
 	lines = []string{"forward " + localhost.StandardSocket + " and 127.0.0.1:3306 on the nodes to the manager"}
+	lines = append(lines, e.planCaches()...)
 	server, err := database.Open(e.ctx, e.withDatabase())
 	if err != nil {
 		return nil, err
@@ -128,13 +129,19 @@ func (e *Enabling) copyAccounts() error {
 // forwardLocalhost turns on the nodes' forwarding. It follows the installation, which makes room on the standby.
 func (e *Enabling) forwardLocalhost() (err error) {
 	s := e.server
-	s.Config, _, err = s.ChangeSettings(e.ctx, func(f *conf.File) error { return f.Set("database.localhost", "true") })
+	s.Config, _, err = s.ChangeSettings(e.ctx, func(f *conf.File) error {
+		if err := f.Set("database.localhost", "true"); err != nil || len(e.caches) == 0 {
+			return err
+		}
+		return f.Set("database.localhost_caches", strings.Join(e.caches, ","))
+	})
 	return err
 }
 
 // awaitLocalhost waits until the nodes forward localhost.
 func awaitLocalhost(ctx context.Context, s *local.Server) error {
-	return (&client.Balancing{Server: s}).AwaitItems(ctx, time.Minute, siteitem.KindLocalhost, siteitem.KindStandardLocalhost)
+	return (&client.Balancing{Server: s}).AwaitItems(ctx, time.Minute, siteitem.KindLocalhost, siteitem.KindStandardLocalhost,
+		desired.KindCache)
 }
 
 // socketStep writes the option file that moves MariaDB's socket. With beforeInstall, it does so only if MariaDB is about

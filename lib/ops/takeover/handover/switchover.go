@@ -56,6 +56,7 @@ type Role struct {
 	handing        sync.Mutex                   // held while a switchover or its rehearsal uses switchBackup
 	holdEnds       atomic.Pointer[time.Time]    // when the delay of clients after Undo is over; nil without one
 	takesCrontabs  atomic.Pointer[string]       // the ID of the standby that has last asked for the crontabs
+	cachesStopped  atomic.Pointer[time.Time]    // when this switchover began to stop the caches; nil until they have stopped
 	beforeMailCopy atomic.Pointer[func() error] // stops mail, once; nil outside a switchover
 }
 
@@ -203,6 +204,9 @@ func (r *Role) stopServing(ctx context.Context, to *cluster.Registration, file s
 	}
 	// If clients are not delayed, remove the virtual IPs too: they reach this server's own programs there.
 	if err := r.releaseItems(ctx, func(item converge.Item) bool { return changesFiles(item) || delayErr != nil && isVirtual(item) }); err != nil {
+		return err
+	}
+	if err := r.stopCaches(ctx); err != nil {
 		return err
 	}
 	if err := r.stopDatabase(ctx); err != nil {
@@ -399,6 +403,7 @@ func (r *Role) Undo() {
 	_ = os.Remove(r.switchBackup()) // the disk may be full
 	r.Profiles.Withhold(nil)
 	r.allowWrites(ctx)
+	r.resumeCaches(ctx)
 	_ = daemon.Try(ctx, r.Log, "cannot start the mail servers again", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, stopLimit/2) // the sites do not wait for it
 		defer cancel()

@@ -24,6 +24,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/appliers"
+	"iwx/lib/ops/caches"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/ops/takeover/handover"
 	"iwx/lib/ops/users/crontabs"
@@ -87,6 +88,10 @@ func (s *Source) Serve(ctx context.Context, id string, req *cluster.MirrorReques
 		return nil, s.Role.CheckReplaceable(ctx)
 	case req.Share == takeover.RehearsalShare:
 		return s.Role.Rehearse()
+	case req.Share == takeover.LeftBehindShare:
+		return s.serveLeftBehind()
+	case req.Share == caches.Share:
+		return s.Role.SendCaches()
 	case req.Share == appliers.CephKeyShare:
 		sealed, err := appliers.SealCephKey(s.Server.LatestConfig().Storage, req.Recipient)
 		if err != nil {
