@@ -95,6 +95,9 @@ func OpenManager(c *cli.Context, what string) (*Server, error) {
 	if err := s.CheckManager(what); err != nil {
 		return nil, err
 	}
+	if err := s.awaitClearance(c); err != nil {
+		return nil, err
+	}
 	return s, s.CheckFence(c)
 }
 

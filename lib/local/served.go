@@ -1,15 +1,20 @@
 package local
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"time"
 
+	"iwx/lib/cluster/failover"
 	"iwx/lib/queue"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/wait"
 )
 
 // Served is a file in which the manager's daemon keeps the last position that it has served to
@@ -68,4 +73,23 @@ func (s *Server) IsCleared() bool {
 // Clear lets this manager serve without asking its peers, until its next boot.
 func (s *Server) Clear() error {
 	return errors.Join(MakeRun(s.Paths), os.WriteFile(s.Served, nil, 0o600))
+}
+
+// clearanceLimit is how long a tool waits for a manager that has booted to be cleared. It outlasts a normal boot.
+const clearanceLimit = 12 * time.Second
+
+// awaitClearance fails if this manager's daemon is waiting to learn whether it was replaced. Any change might be lost.
+func (s *Server) awaitClearance(ctx context.Context) error {
+	var waiting failover.Decision
+	err := wait.Poll(ctx, clearanceLimit, 200*time.Millisecond, func() (bool, error) {
+		if s.IsCleared() {
+			return true, nil
+		}
+		waiting = failover.ReadSaved(s.Run).Decision
+		return waiting.State != failover.Waiting, nil
+	})
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	return fault.Hint(fault.New(fault.Busy, "%s", waiting.Reason), "%s", waiting.Hint)
 }

@@ -1,7 +1,9 @@
 package sentry
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"net"
 	"net/netip"
 
@@ -9,6 +11,7 @@ import (
 	"iwx/lib/cluster/standby"
 	"iwx/lib/local"
 	"iwx/lib/sys/flock"
+	"iwx/lib/sys/host"
 )
 
 // Confirmer tells a manager that has booted that this standby has not replaced it.
@@ -20,7 +23,11 @@ type Confirmer struct {
 // Serve answers until ctx ends. It fails if it cannot listen.
 func (c Confirmer) Serve(ctx context.Context) error {
 	id := c.Server.Identity
-	l, err := net.Listen("tcp", netip.AddrPortFrom(id.Address, id.Manager.Port()).String())
+	own := cmp.Or(id.Address, host.StableSourceTo(id.Manager.Addr())) // A node only stores its address with --root.
+	if !own.IsValid() {
+		return fmt.Errorf("there is no route to %s", id.Manager.Addr())
+	}
+	l, err := net.Listen("tcp", netip.AddrPortFrom(own, id.Manager.Port()).String())
 	if err != nil {
 		return err
 	}
