@@ -49,10 +49,10 @@ func (s *Scope) isOnShare(name string) bool {
 // stays as long as it exists, even without shared members.
 func (f *Files) Records(scope Scope, key queue.DigestKey, except map[string]bool, former map[string]Record) map[string]Record {
 	groupNames, memberships := map[uint32]string{}, map[string][]string{}
-	for i, line := range f.group.lines {
+	for _, line := range f.group.lines {
 		fields := strings.Split(line, ":")
 		gid, ok := number(fields, 2)
-		if at, found := f.group.find(fields[0]); !ok || !found || at != i {
+		if first, found := f.ID(Group, fields[0]); !ok || !found || gid != first { // A long group may have several lines.
 			continue
 		}
 		if groupNames[gid] == "" {

@@ -118,3 +118,6 @@ type Row struct {
 
 // IsWaiting reports whether the problem is that a former user's processes still have the UID.
 func (r *Row) IsWaiting() bool { return r.Problem != "" && r.Problem == waitingProblem(r) }
+
+// LacksPassword reports whether the problem is that the manager has changed the password again, and not queued that.
+func (r *Row) LacksPassword() bool { return r.Problem == passwordProblem(r) }

@@ -130,6 +130,11 @@ func TestFollow(t *testing.T) {
 			manager: accounts{carl, "carl:hash:1::::::\n", "carl:x:1500:www-data\nweb:x:3000:ghost, carl,carl,\n"},
 			want:    accounts{carl, "carl:hash:1::::::\n", "carl:x:1500:www-data\nweb:x:3000:carl\n"},
 		},
+		"groups with several lines": {
+			manager: accounts{carl, "carl:hash:1::::::\n", "carl:x:1500:\nweb:x:3000:ann\nweb:x:3000:carl\n"},
+			node:    accounts{group: "old:x:3001:carl\nold:x:3001:ann,carl\n"},
+			want:    accounts{carl, "carl:hash:1::::::\n", "old:x:3001:\nold:x:3001:ann\ncarl:x:1500:\nweb:x:3000:carl\n"},
+		},
 		"a system group whose GID is taken": {
 			manager: accounts{carl, "carl:hash:1::::::\n", "carl:x:1500:\nsftp:x:999:carl\n"},
 			node:    accounts{group: "docker:x:999:\n"},

@@ -29,6 +29,10 @@ type table struct {
 }
 
 func (t *table) read(path string) error {
+	path, err := atomicfile.Follow(path) // The target of a link would keep the former hashes.
+	if err != nil {
+		return err
+	}
 	text, err := atomicfile.ReadText(path)
 	if err != nil {
 		return err
@@ -92,6 +96,10 @@ func (t *table) set(fields ...string) {
 		t.indexed()[fields[0]] = i
 		t.lines = append(t.lines, "")
 	}
+	t.setLine(i, fields...)
+}
+
+func (t *table) setLine(i int, fields ...string) {
 	line := strings.Join(fields, ":")
 	t.isChanged = t.isChanged || t.lines[i] != line
 	t.lines[i] = line

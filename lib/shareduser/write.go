@@ -10,6 +10,7 @@ import (
 
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // Writer changes a server's accounts to match records. It creates and deletes no home, and leaves an account alone if
@@ -225,7 +226,7 @@ func (w *Writer) writeUser(row *Row) (problem string) {
 	hash, found := w.Hash(row)
 	if !found { // The manager has changed it again, so a later entry brings it.
 		hash = w.Files.Hash(row.Name)
-		problem = fmt.Sprintf("the manager no longer has the password of %s", row.Key())
+		problem = passwordProblem(row)
 	}
 	row.Created = row.Created || w.Files.passwd.get(row.Name) == nil
 	w.Files.passwd.set(row.Name, "x", fmt.Sprint(row.ID), fmt.Sprint(row.GID), string(row.Comment), string(row.Home), row.Shell)
@@ -233,6 +234,10 @@ func (w *Writer) writeUser(row *Row) (problem string) {
 	row.Installed = row.ID
 	groupProblem := w.joinGroups(row)
 	return cmp.Or(problem, groupProblem)
+}
+
+func passwordProblem(row *Row) string {
+	return "the manager no longer has the password of " + row.Key()
 }
 
 // joinGroups replaces the supplementary groups of a user, and names the first that it cannot be in here.
@@ -284,19 +289,21 @@ func (w *Writer) isLocal(row *Row) (isLocal bool, problem string) {
 	return true, fmt.Sprintf("%s has the home %s and a password of its own here", row.Key(), home)
 }
 
+// writeMemberships replaces the memberships of the users in w.members. A group may have several lines, all of which count
+// for initgroups(3); new members go into the first.
 func (w *Writer) writeMemberships(groups *table) {
-	for _, line := range groups.lines {
+	for i, line := range groups.lines {
 		name := nameIn(line)
-		if strings.HasSuffix(line, ":") && w.joins[name] == nil {
+		if name == "" || strings.HasSuffix(line, ":") && w.joins[name] == nil {
 			continue
 		}
-		fields := groups.get(name)
+		fields := strings.Split(line, ":")
 		if len(fields) != 4 {
 			continue
 		}
 		joining := map[string]bool{}
-		for _, user := range w.joins[name] {
-			joining[user] = true
+		if first, _ := groups.find(name); first == i {
+			joining = lists.Set(w.joins[name])
 		}
 		var members []string
 		for _, user := range membersOf(fields) {
@@ -310,6 +317,6 @@ func (w *Writer) writeMemberships(groups *table) {
 				members = append(members, user)
 			}
 		}
-		groups.set(name, fields[1], fields[2], strings.Join(members, ","))
+		groups.setLine(i, name, fields[1], fields[2], strings.Join(members, ","))
 	}
 }

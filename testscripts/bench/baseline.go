@@ -2,12 +2,16 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
+	"iwx/lib/cli"
+	"iwx/lib/local"
+	"iwx/lib/ops/users"
 	"iwx/lib/sys/atomicfile"
 )
 
@@ -69,15 +73,8 @@ func (b *bench) passwords() error {
 		if err != nil {
 			return err
 		}
-		versions := make([]int, 200)
-		for i := range changes + 1 {
-			versions[i%len(versions)]++
-			if err := c.writeAccounts("manager", versions); err != nil {
-				return err
-			}
-			if _, err := c.tool("manager", nil, "iwx-queue", "add", "--", "true"); err != nil { // It queues the users first.
-				return err
-			}
+		if err := c.changePasswords(changes); err != nil {
+			return err
 		}
 		clusters = append(clusters, c)
 	}
@@ -86,6 +83,28 @@ func (b *bench) passwords() error {
 		return err
 	}
 	b.report("a join with 200 users after 0 / 1,000 new passwords", "at most 1.5 times", "%s / %s", times[0], times[1])
+	return nil
+}
+
+// changePasswords creates 200 shared users, and changes their passwords in turn. It queues each change itself, since the
+// daemon would take several together.
+func (c *cluster) changePasswords(changes int) error {
+	tool := &cli.Context{Context: context.Background(), Root: filepath.Join(c.dir, "manager"), Now: time.Now, Stderr: os.Stderr, Getenv: os.Getenv}
+	defer tool.Clean()
+	manager, err := local.Open(tool)
+	if err != nil {
+		return err
+	}
+	versions := make([]int, 200)
+	for i := range changes + 1 {
+		versions[i%len(versions)]++
+		if err := c.writeAccounts("manager", versions); err != nil {
+			return err
+		}
+		if err := users.Publish(tool, manager); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

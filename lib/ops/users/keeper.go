@@ -130,10 +130,12 @@ func (k *Keeper) noteFollowers(ctx context.Context) error {
 
 // conditionsOf returns the conditions for the accounts that a node cannot have, first that for the users who wait.
 func conditionsOf(rows []shareduser.Row) (list []condition.Condition) {
-	var waiting, uids, others []string
+	var waiting, uids, passwords, others []string
 	for _, row := range rows {
 		if row.IsWaiting() {
 			waiting, uids = append(waiting, row.Problem), append(uids, fmt.Sprint(row.ID))
+		} else if row.LacksPassword() {
+			passwords = append(passwords, row.Problem)
 		} else if row.Problem != "" {
 			others = append(others, row.Problem)
 		}
@@ -148,7 +150,9 @@ func conditionsOf(rows []shareduser.Row) (list []condition.Condition) {
 		add(stateWaiting, waiting, "on {node}, end them, since they can read the new user's files: pkill -u "+strings.Join(uids, ","))
 	}
 	if others != nil {
-		add("incomplete", others, "on {node}, "+conflictRemedy+"; for a missing password, run on the manager: iwx-node users push")
+		add("incomplete", append(others, passwords...), "on {node}, "+conflictRemedy)
+	} else if passwords != nil {
+		add("incomplete", passwords, "on the manager: iwx-node users push")
 	}
 	return list
 }
