@@ -22,6 +22,7 @@ type managerVerb struct {
 	Address  ip       `placeholder:"IP" complete:"address" help:"With --root: the server's own address, as distinct from the quorum IP."`
 	Ignore   []string `placeholder:"CHECK" complete:"check" help:"Continue even if this check fails."`
 	DryRun   bool     `help:"Run the checks and show what would be done, without doing it."`
+	cli.Yes
 }
 
 // Run makes this server the manager of a new cluster. Only the recovery key goes to standard
@@ -47,6 +48,7 @@ func (v *managerVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	sharedBefore := here.Config.Storage.Paths()
 	sharesStep, err := here.PlanShares(v.Shares)
 	if err != nil {
 		return err
@@ -70,6 +72,11 @@ func (v *managerVerb) Run(c *cli.Context) error {
 	}
 	if v.DryRun {
 		return here.PrintSteps(steps)
+	}
+
+	newShares := slices.DeleteFunc(slices.Clone(here.Config.Storage.Paths()), func(share string) bool { return slices.Contains(sharedBefore, share) })
+	if err := here.ConfirmSharedHomes(newShares, v.Yes.Yes); err != nil {
+		return err
 	}
 
 	// Take the steps, and print the result.
