@@ -43,7 +43,7 @@ func Audit(ctx context.Context, here *local.Server, passwords bool) (found Findi
 	}
 	rows, err := s.Query(ctx, "SELECT 'database', schema_name, '' FROM information_schema.schemata",
 		"SELECT 'account', User, "+passwordHash+" FROM mysql.user",
-		"SELECT 'grant', User, '' FROM mysql.db UNION SELECT 'grant', User, '' FROM mysql.user WHERE Select_priv = 'Y'",
+		"SELECT 'grant', User, '' FROM mysql.db UNION SELECT 'grant', User, '' FROM mysql.user WHERE Select_priv = _binary'Y'",
 		"SHOW GLOBAL STATUS WHERE Variable_name RLIKE '^Innodb_(page_size|buffer_pool_(reads|read_requests|pages_total))$'")
 	if err != nil {
 		return found, err

@@ -7,14 +7,15 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/condition"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/input"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
 
 // This file lets the administrator's own applications log in from the nodes. MariaDB sees a node's address instead of
-// localhost, so each account for localhost has a copy for the cluster's hosts.
+// localhost, so each account for localhost has a copy for the cluster's hosts. copyrights.go says what a copy may do.
 
 // copyMark is a database that never exists. A privilege on it tells a copy from an account of the administrator's.
 const copyMark = OwnPrefix + "copy"
@@ -22,13 +23,9 @@ const copyMark = OwnPrefix + "copy"
 // plainSyntax makes the quoting of definitions independent of the server's settings.
 const plainSyntax = "SET sql_mode = '', sql_quote_show_create = 1"
 
-// accountNotLoaded is MariaDB's error for an account that is in the grant tables, but not yet in effect.
-const accountNotLoaded = "1133"
-
 // AccountCopy is a copy that is missing, or differs from its original.
 type AccountCopy struct {
-	Original, Name string   // as 'user'@'host'
-	Grants         []string // the statements that give it its privileges, without passwords
+	Original, Name string // as 'user'@'host'
 
 	user, originalHost, host string
 }
@@ -40,20 +37,30 @@ type CopyPlan struct {
 	Skipped []string // the accounts that must not be copied
 }
 
-// findLocalAccounts lists the accounts for localhost before those for 127.0.0.1, each with whether it can be copied.
-// An administrator's account would let any node take over the server, and one without a password would let anybody in.
-// Whoever has an administrator's role, or may write to the grant tables, is an administrator too. Root is listed only if
-// it has a password, since an application may then use it.
+// The reason for CopyPlan.Skipped, and the remedy.
+const (
+	WhySkipped  = "it is root, has no password, or has a role with rights over the server"
+	SkippedHint = "if an application uses such an account, give it its own: GRANT ALL ON DATABASE.* TO USER@localhost IDENTIFIED BY 'PASSWORD'"
+)
+
+// findLocalAccounts lists the accounts for localhost before those for 127.0.0.1, each with whether it can be copied. One
+// without a password would let anybody in. A role is the same for every host, so its rights cannot be reduced for the
+// nodes. Root is listed only if it has a password, since an application may then use it.
 const findLocalAccounts = `WITH RECURSIVE administrators AS (
-		SELECT user, host FROM mysql.user
-			WHERE user = 'root' OR 'Y' IN (super_priv, create_user_priv, grant_priv, file_priv)
-		UNION SELECT user, host FROM mysql.db WHERE db = 'mysql' AND 'Y' IN (insert_priv, update_priv)
-		UNION SELECT m.user, m.host FROM mysql.roles_mapping m JOIN administrators a ON m.role = a.user AND a.host = '')
-	SELECT user, host, (user, host) NOT IN (SELECT * FROM administrators) AND authentication_string NOT IN ('', 'invalid')
-	FROM mysql.user WHERE host IN ('localhost', '127.0.0.1')
-	AND user NOT IN ('', 'mysql', 'mariadb.sys', 'debian-sys-maint') AND user NOT LIKE '` + OwnPrefix + `%'
-	AND (user != 'root' OR authentication_string NOT IN ('', 'invalid'))
-	ORDER BY user, host DESC`
+		SELECT user, host FROM mysql.global_priv WHERE user = 'root' OR host = '' AND JSON_VALUE(priv, '$.access') != 0
+		UNION SELECT user, host FROM mysql.db WHERE host = '' AND ('mysql' LIKE db OR 'sys' LIKE db)
+		UNION SELECT user, host FROM mysql.tables_priv WHERE host = '' AND db IN (` + systemDatabases + `)
+		UNION SELECT user, host FROM mysql.procs_priv WHERE host = '' AND db IN (` + systemDatabases + `)
+		UNION SELECT m.user, m.host FROM mysql.roles_mapping m JOIN administrators a ON m.role = a.user AND a.host = ''),
+	accounts AS (
+		SELECT user, host, BINARY COALESCE(JSON_VALUE(priv, '$.authentication_string'), '') NOT IN ('', 'invalid') AS has_password
+		FROM mysql.global_priv WHERE host IN ('localhost', '127.0.0.1')
+		AND user NOT IN ('', 'mysql', 'mariadb.sys', 'debian-sys-maint') AND user NOT LIKE '` + OwnPrefix + `%')
+	SELECT user, host, has_password AND (user, host) NOT IN (SELECT * FROM administrators) FROM accounts
+	WHERE user != 'root' OR has_password ORDER BY user, host DESC`
+
+// findCopies lists the user and the host of each copy.
+const findCopies = "SELECT user, host FROM mysql.db WHERE db = '" + copyMark + "' ORDER BY 1, 2"
 
 // PlanCopies compares MariaDB's local accounts with their copies for the hosts in s.From. It changes nothing.
 func (s *Server) PlanCopies(ctx context.Context) (plan CopyPlan, err error) {
@@ -61,7 +68,7 @@ func (s *Server) PlanCopies(ctx context.Context) (plan CopyPlan, err error) {
 	if err != nil {
 		return plan, err
 	}
-	marked, err := s.Query(ctx, "SELECT user, host FROM mysql.db WHERE db = "+QuoteText(copyMark)+" ORDER BY 1, 2")
+	marked, err := s.Query(ctx, findCopies)
 	if err != nil {
 		return plan, err
 	}
@@ -99,88 +106,30 @@ func (s *Server) PlanCopies(ctx context.Context) (plan CopyPlan, err error) {
 
 // outdatedCopies returns the copies of one account that are missing or differ. copyHosts are those of its present copies.
 func (s *Server) outdatedCopies(ctx context.Context, user, host string, copyHosts []string) (copies []AccountCopy, err error) {
-	original, err := s.definition(ctx, user, host)
-	if err != nil || original == nil {
-		return nil, err
-	}
 	for _, from := range lists.Unique(slices.Concat(s.From, copyHosts)) {
-		isCopy := slices.Contains(copyHosts, from)
-		present, err := s.definition(ctx, user, from)
-		wasInterrupted := isCopy && ErrorNumber(err) == accountNotLoaded
-		if err != nil && !wasInterrupted {
-			return nil, err
-		}
-		if present != nil && !isCopy { // The administrator has created this account.
-			continue
-		}
-		wanted, err := withHost(original, user, host, from)
+		c := AccountCopy{Original: AccountName(user, host), Name: AccountName(user, from), user: user, originalHost: host, host: from}
+		differences, err := s.Query(ctx, c.compareStatements()...)
 		if err != nil {
 			return nil, err
 		}
-		mark := "GRANT SELECT ON " + QuoteName(copyMark) + ".* TO " + QuoteName(user) + "@" + QuoteName(from)
-		if slices.Equal(canonical(append(wanted, mark)), canonical(present)) {
-			continue
+		isAdministrators := slices.Contains(differences, accountExists) && !slices.Contains(copyHosts, from)
+		if !isAdministrators && slices.Contains(differences, rowsDiffer) {
+			copies = append(copies, c)
 		}
-		copies = append(copies, AccountCopy{
-			Original: AccountName(user, host), Name: AccountName(user, from), Grants: grantsIn(wanted),
-			user: user, originalHost: host, host: from,
-		})
 	}
 	return copies, nil
 }
 
-// definition returns the statements that create an account with its privileges, or nil if it does not exist.
-func (s *Server) definition(ctx context.Context, user, host string) (statements []string, err error) {
-	found, err := s.Query(ctx, "SELECT 1 FROM mysql.user WHERE user = "+QuoteText(user)+" AND host = "+QuoteText(host))
-	if err != nil || len(found) == 0 {
-		return nil, err
-	}
-	rows, err := s.Query(ctx, plainSyntax, "SHOW CREATE USER "+AccountName(user, host), "SHOW GRANTS FOR "+AccountName(user, host))
+// Grants returns the statements that give a copy its privileges, without the hash of its password.
+func (s *Server) Grants(ctx context.Context, c AccountCopy) (grants []string, err error) {
+	rows, err := s.Query(ctx, plainSyntax, "SHOW GRANTS FOR "+c.Name)
 	for _, row := range rows {
-		statements = append(statements, Columns(row)[0])
-	}
-	return statements, err
-}
-
-// columnList matches the columns in a GRANT statement.
-var columnList = input.Pattern("\\(`.*?`\\)")
-
-// canonical sorts a definition for a comparison, because MariaDB lists grants and their columns in no fixed order.
-func canonical(definition []string) (statements []string) {
-	sortColumns := func(list string) string {
-		columns := strings.Split(strings.Trim(list, "()"), ", ")
-		slices.Sort(columns)
-		return "(" + strings.Join(columns, ", ") + ")"
-	}
-	for _, statement := range definition {
-		statements = append(statements, columnList().ReplaceAllStringFunc(statement, sortColumns))
-	}
-	slices.Sort(statements)
-	return statements
-}
-
-// withHost returns the definition of an account for another host.
-func withHost(definition []string, user, oldHost, newHost string) (statements []string, err error) {
-	quoted := func(host string) string { return QuoteName(user) + "@" + QuoteName(host) }
-	for _, statement := range definition {
-		before, after, found := strings.CutLast(statement, quoted(oldHost))
-		if !found {
-			return nil, fmt.Errorf("cannot copy %s: MariaDB describes it in an unknown format", AccountName(user, oldHost))
-		}
-		statements = append(statements, before+quoted(newHost)+after)
-	}
-	return statements, nil
-}
-
-// grantsIn returns the statements of a definition that give privileges, without the hash of the password.
-func grantsIn(definition []string) (grants []string) {
-	for _, statement := range definition {
-		if strings.HasPrefix(statement, "GRANT ") && !strings.HasPrefix(statement, "GRANT USAGE ON *.* ") {
-			grant, _, _ := strings.Cut(statement, " IDENTIFIED ")
+		grant := Columns(row)[0]
+		if strings.HasPrefix(grant, "GRANT ") && !strings.HasPrefix(grant, "GRANT USAGE ") && !strings.Contains(grant, QuoteName(copyMark)) {
 			grants = append(grants, grant)
 		}
 	}
-	return grants
+	return grants, err
 }
 
 // UpdateCopies carries out a plan from PlanCopies. Open connections stay.
@@ -191,37 +140,25 @@ func (s *Server) UpdateCopies(ctx context.Context, plan CopyPlan) error {
 		}
 	}
 	for _, account := range plan.Create {
-		if _, err := s.Query(ctx, account.statements()...); err != nil {
+		if _, err := s.Query(ctx, account.writeStatements()...); err != nil {
 			return fault.Errorf("create the account %s: %w", account.Name, err)
 		}
 	}
 	return nil
 }
 
-// statements returns the SQL that copies the original's rows in the grant tables, and then puts all of them into effect
-// at once. CREATE USER and GRANT would refuse logins in between, and renew an expired password. They would also fail for
-// a table or a column that has been dropped, whose privileges MariaDB keeps.
-func (c AccountCopy) statements() []string {
-	user, host, mark := QuoteText(c.user), QuoteText(c.host), QuoteText(copyMark)
-	statements := []string{
-		plainSyntax,
-		// The mark comes first and stays, so that the next round completes an interrupted copy.
-		fmt.Sprintf("REPLACE INTO mysql.db (user, host, db, select_priv) VALUES (%s, %s, %s, 'Y')", user, host, mark),
+// DropClusterAccounts drops the copies and the replica's account on this server alone, when it leaves its cluster.
+func (s *Server) DropClusterAccounts(ctx context.Context) error {
+	rows, err := s.Query(ctx, findCopies, "SELECT user, host FROM mysql.global_priv WHERE user = "+QuoteText(ReplicaUser))
+	if err != nil {
+		return err
 	}
-	tables := []string{"global_priv", "db", "tables_priv", "columns_priv", "procs_priv", "proxies_priv", "roles_mapping"}
-	for _, table := range tables {
-		rowsOfUser := "FROM mysql." + table + " WHERE user = " + user
-		if table == "db" {
-			rowsOfUser += " AND db != " + mark
-		}
-		statements = append(statements,
-			"CREATE TEMPORARY TABLE mysql.iwx_copy SELECT * "+rowsOfUser+" AND host = "+QuoteText(c.originalHost),
-			"UPDATE mysql.iwx_copy SET host = "+host,
-			"DELETE "+rowsOfUser+" AND host = "+host,
-			"INSERT INTO mysql."+table+" SELECT * FROM mysql.iwx_copy",
-			"DROP TEMPORARY TABLE mysql.iwx_copy")
+	var drops []string
+	for _, row := range rows {
+		columns := Columns(row)
+		drops = append(drops, "DROP USER IF EXISTS "+AccountName(columns[0], columns[1]))
 	}
-	return append(statements, "FLUSH PRIVILEGES")
+	return s.ExecLocally(ctx, drops...)
 }
 
 // AccountCopier keeps the copies up to date while database.localhost is set.
@@ -230,15 +167,31 @@ type AccountCopier struct {
 	Log       *slog.Logger
 	Switching func() bool
 
-	done string // describes the accounts and the hosts of the last complete round
+	skipped []string
+	done    string // describes the accounts and the hosts of the last complete round
 }
 
-// Update does one round. It starts no program unless an account or the cluster's hosts have changed.
-func (c *AccountCopier) Update(ctx context.Context) error {
+// Find does one round, and returns a note about the accounts that have no copy. It starts no program unless an account or
+// the cluster's hosts have changed.
+func (c *AccountCopier) Find(ctx context.Context, last []condition.Condition) ([]condition.Condition, error) {
 	here := c.Server.Latest()
-	if !here.Config.Database.Localhost || here.Config.Database.Server == "" || c.Switching() {
-		return nil
+	if !here.Config.Database.Localhost || here.Config.Database.Server == "" {
+		c.done = ""
+		return nil, nil
 	}
+	if c.Switching() {
+		return last, nil
+	}
+	if err := c.update(ctx, here); err != nil || c.skipped == nil {
+		return nil, err
+	}
+	return []condition.Condition{{
+		Kind: condition.KindDatabases, Item: "accounts", State: "local only", Advice: true, Hint: SkippedHint,
+		Detail: "these cannot log in from the nodes: " + human.JoinAtMost(c.skipped, 5),
+	}}, nil
+}
+
+func (c *AccountCopier) update(ctx context.Context, here *local.Server) error {
 	server, err := Open(ctx, here)
 	if err != nil {
 		return err
@@ -268,6 +221,6 @@ func (c *AccountCopier) Update(ctx context.Context) error {
 	for _, account := range plan.Drop {
 		c.Log.Info("dropped the copy of a database account", "account", account)
 	}
-	c.done = present
+	c.done, c.skipped = present, plan.Skipped
 	return nil
 }

@@ -1,6 +1,7 @@
 package database_test
 
 import (
+	"os/exec"
 	"slices"
 	"testing"
 
@@ -32,10 +33,10 @@ func TestAccountCopies(t *testing.T) {
 		GRANT ALL ON *.* TO admin@localhost IDENTIFIED BY 'secret';
 		CREATE USER open@localhost; CREATE USER peer@localhost IDENTIFIED VIA unix_socket`)
 
-	if skipped := update(); !slices.Equal(skipped, []string{"'admin'@'localhost'", "'open'@'localhost'", "'peer'@'localhost'"}) {
+	if skipped := update(); !slices.Equal(skipped, []string{"'open'@'localhost'", "'peer'@'localhost'"}) {
 		t.Errorf("skipped %q", skipped)
 	}
-	f.Expect(listCopies, "o'shop 1|own 0|report 1")
+	f.Expect(listCopies, "admin 1|o'shop 1|own 0|report 1")
 	f.Expect("SELECT max_user_connections FROM mysql.user WHERE user LIKE '%shop'", "7|7")
 	f.Expect("SELECT count(*) FROM mysql.db WHERE user LIKE '%shop' AND db = CONCAT('my', CHAR(92), '_shop')", "2")
 	f.Expect("SELECT count(*) FROM mysql.columns_priv WHERE user = 'report'", "4")
@@ -43,10 +44,11 @@ func TestAccountCopies(t *testing.T) {
 	f.Admin("SET GLOBAL sql_mode = 'ANSI_QUOTES'")
 	f.Admin("ALTER USER report@'127.0.0.1' IDENTIFIED BY 'changed'; REVOKE SELECT ON my_shop.orders FROM report@'127.0.0.1'")
 	update()
-	f.Expect(listCopies, "o'shop 1|own 0|report 0")
+	f.Expect(listCopies, "admin 1|o'shop 1|own 0|report 0")
 	f.Expect("SELECT count(*) FROM mysql.columns_priv WHERE user = 'report'", "0")
 
-	f.Admin("DROP USER report@'127.0.0.1', own@localhost; GRANT SUPER ON *.* TO ´o'shop´@localhost")
+	f.Admin("DROP USER report@'127.0.0.1', own@localhost, admin@localhost; CREATE ROLE dba; GRANT SUPER ON *.* TO dba")
+	f.Admin("GRANT dba TO ´o'shop´@localhost")
 	update()
 	f.Expect(listCopies, "own 0")
 }
@@ -73,10 +75,10 @@ func TestAccountCopiesOfAnOldServer(t *testing.T) {
 		ALTER USER root@localhost IDENTIFIED VIA unix_socket OR mysql_native_password USING PASSWORD('secret');
 		INSTALL SONAME 'simple_password_check'`)
 
-	if got := update().Skipped; !slices.Equal(got, []string{"'ann'@'localhost'", "'panel'@'localhost'", "'root'@'localhost'"}) {
+	if got := update().Skipped; !slices.Equal(got, []string{"'ann'@'localhost'", "'root'@'localhost'"}) {
 		t.Errorf("skipped %q", got)
 	}
-	f.Expect("SELECT user, password_expired FROM mysql.user WHERE host = '192.0.2.1' ORDER BY 1", "expired Y|stale N")
+	f.Expect("SELECT user, password_expired FROM mysql.user WHERE host = '192.0.2.1' ORDER BY 1", "expired Y|panel N|stale N")
 	f.Expect("SELECT table_name FROM information_schema.table_privileges WHERE grantee LIKE '%stale%192%'", "gone")
 	if again := update().Create; again != nil {
 		t.Errorf("copied again: %+v", again)
@@ -88,4 +90,44 @@ func TestAccountCopiesOfAnOldServer(t *testing.T) {
 		INSERT INTO mysql.global_priv SELECT '192.0.2.1', user, priv FROM mysql.global_priv WHERE user = 'stale'`)
 	update()
 	f.Expect("SELECT table_name FROM information_schema.table_privileges WHERE grantee LIKE '%stale%192%'", "gone")
+}
+
+// TestCopiesHaveNoPowerOverTheServer logs in as the copies of accounts that have it, on a server with an unusual collation.
+func TestCopiesHaveNoPowerOverTheServer(t *testing.T) {
+	f := databasetest.Start(t)
+	f.From = []string{"localhos_"} // Once the originals are gone, the socket's clients match it.
+	f.Admin(`SET NAMES utf8mb4 COLLATE utf8mb4_unicode_ci; CREATE DATABASE shop; CREATE TABLE shop.orders (id INT);
+		SELECT view_definition INTO @view FROM information_schema.views WHERE table_schema = 'mysql' AND table_name = 'user';
+		EXECUTE IMMEDIATE CONCAT('CREATE OR REPLACE VIEW mysql.user AS ', REGEXP_REPLACE(@view, '(?i)_utf8mb[34]', ''));
+		GRANT ALL ON *.* TO everything@localhost IDENTIFIED BY 'secret' WITH GRANT OPTION;
+		GRANT PROXY ON root@localhost TO everything@localhost;
+		GRANT SELECT, INSERT, UPDATE ON *.* TO writer@localhost IDENTIFIED BY 'secret';
+		GRANT DELETE ON shop.* TO writer@localhost;
+		GRANT ALL ON ´%´.* TO wildcard@localhost IDENTIFIED BY 'secret';
+		GRANT ALL ON ´mysq_´.* TO wildcard@localhost; GRANT ALL ON mysql.global_priv TO wildcard@localhost`)
+	plan, err := f.PlanCopies(t.Context())
+	f.Check(err)
+	f.Check(f.UpdateCopies(t.Context(), plan))
+	f.Admin("DROP USER everything@localhost, writer@localhost, wildcard@localhost")
+	f.Expect("SELECT count(*) FROM mysql.proxies_priv WHERE user = 'everything'", "0")
+
+	for _, user := range []string{"everything", "writer", "wildcard"} {
+		run := func(statement string) error {
+			return exec.Command("mariadb", "--no-defaults", "--socket="+f.Socket, "--user="+user, "--password=secret", "-e", statement).Run()
+		}
+		if err := run("INSERT INTO shop.orders VALUES (1); DELETE FROM shop.orders WHERE id = 1"); err != nil {
+			t.Errorf("%s cannot write: %v", user, err)
+		}
+		for _, statement := range []string{
+			"SELECT * FROM mysql.global_priv", "UPDATE mysql.global_priv SET priv = '{}' WHERE 0", "SET GLOBAL read_only = 0",
+			"CREATE USER other", "GRANT SELECT ON shop.* TO root@localhost", "CREATE DATABASE `iwx.busy.shop`",
+		} {
+			if run(statement) == nil {
+				t.Errorf("%s may run: %s", user, statement)
+			}
+		}
+	}
+
+	f.Check(f.DropClusterAccounts(t.Context()))
+	f.Expect("SELECT count(*) FROM mysql.global_priv WHERE host = 'localhos_'", "0")
 }

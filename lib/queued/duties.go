@@ -87,7 +87,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 	page := &upkeep.SelfTestPage{Server: s, Tester: m.selfTest, Cluster: known, Members: m.rules.Members, Switching: switching}
 	readiness := &balancer.Readiness{Server: s, Log: log, Keeper: m.keeper, Mounts: m.mounts.Health}
 	stopped := &balancer.Stopped{Server: s, Cluster: known, Switching: switching}
-	accounts := &database.AccountCopier{Server: s, Log: log, Switching: switching}
+	copyAccounts := s.Board.Watcher("account copies", (&database.AccountCopier{Server: s, Log: log, Switching: switching}).Find)
 	groups := &users.GroupCache{Root: s.Root}
 	findWAL := func(ctx context.Context) error { return sitehost.FindWAL(ctx, s) }
 	closeHomes := s.Board.Watcher("homes", func(ctx context.Context, _ []condition.Condition) ([]condition.Condition, error) {
@@ -112,7 +112,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 		duty("members", m.front.Follow),
 		duty("watch", m.watch),
 		duty("database accounts", (&database.Admitter{Server: s, Log: log, Rules: m.rules}).Run),
-		m.periodic("account copies", m.forwardsLocalhost, daemon.Every(2*time.Second).OnError(10*time.Second), accounts.Update,
+		m.periodic("account copies", m.forwardsLocalhost, daemon.Every(2*time.Second).OnError(10*time.Second), copyAccounts,
 			"cannot copy the database accounts for the nodes"),
 		m.while("query limit", m.hasDatabases, (&database.QueryLimiter{Server: s, Log: log}).Run),
 		duty("pools", m.pools.Run),
@@ -186,7 +186,7 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		n.periodic("relay logs", n.hasReplica, eachSecond, replication.ReplicaOf(s).KeepRelayLogs, "cannot keep the relay logs"),
 		n.when("new mail", n.isStandby, n.copier.CopyNewMail),
 		n.while("confirmations", n.isStandby, func(ctx context.Context) error {
-			return daemon.Repeat(ctx, log, "cannot listen for the manager on cluster.port", eachSecond.OnError(5*time.Second), confirmer.Serve)
+			return daemon.Repeat(ctx, log, "cannot listen for the manager on cluster.port", daemon.Every(2*time.Second), confirmer.Serve)
 		}),
 		duty("failover", n.sentry.Run),
 		n.when("fence test", n.hasFenceToTest, n.sentry.TestFence),

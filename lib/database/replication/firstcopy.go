@@ -208,8 +208,8 @@ func programParts(ctx context.Context, s *database.Server, list []database.Schem
 
 // readableDatabases returns the databases that each account may read, by user@host.
 func readableDatabases(ctx context.Context, s *database.Server) (map[string][]string, error) {
-	rows, err := s.Query(ctx, "SELECT CONCAT(User, '@', Host), '' FROM mysql.user WHERE Select_priv = 'Y'",
-		"SELECT CONCAT(User, '@', Host), Db FROM mysql.db WHERE Select_priv = 'Y'")
+	rows, err := s.Query(ctx, "SELECT CONCAT(User, '@', Host), '' FROM mysql.user WHERE Select_priv = _binary'Y'",
+		"SELECT CONCAT(User, '@', Host), Db FROM mysql.db WHERE Select_priv = _binary'Y'")
 	readable := map[string][]string{}
 	for _, row := range rows {
 		f, on := database.Columns(row), "*.*"

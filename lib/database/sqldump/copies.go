@@ -35,8 +35,8 @@ func Copies(ctx context.Context, here *local.Server, list []*site.Database) (map
 // GrantedCopies returns the databases on which an account has just the copyPrivileges. A restore grants those on each copy
 // of a site's database, which tells it from a database that only has such a name.
 func GrantedCopies(ctx context.Context, s *database.Server) (map[string]bool, error) {
-	rows, err := s.Query(ctx, `SELECT DISTINCT Db FROM mysql.db WHERE Select_priv = 'Y' AND Lock_tables_priv = 'Y'
-		AND Show_view_priv = 'Y' AND Trigger_priv = 'Y' AND Drop_priv = 'Y' AND Insert_priv = 'N' AND Create_priv = 'N'`)
+	rows, err := s.Query(ctx, `SELECT DISTINCT Db FROM mysql.db WHERE Select_priv = _binary'Y' AND Lock_tables_priv = _binary'Y'
+		AND Show_view_priv = _binary'Y' AND Trigger_priv = _binary'Y' AND Drop_priv = _binary'Y' AND Insert_priv = _binary'N' AND Create_priv = _binary'N'`)
 	names := map[string]bool{}
 	for _, row := range rows {
 		pattern := database.Columns(row)[0]

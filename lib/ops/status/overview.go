@@ -172,6 +172,9 @@ func (o *overview) databases(n int) human.Mark {
 		return o.notSetUp("", "iwx-cluster-setup enable database")
 	}
 	text := human.Count(n, "database", "databases") + " on " + o.Config.Database.Server
+	if n == 0 && o.Config.Database.Localhost { // Only the sites' databases are counted.
+		text = "your own on " + o.Config.Database.Server
+	}
 	switch {
 	case o.outage != nil:
 		return human.Mark{Text: text + ": " + o.outage.Condition.Detail, Level: human.Bad}

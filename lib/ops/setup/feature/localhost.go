@@ -29,14 +29,6 @@ import (
 // socketProgram is MariaDB with its socket at localhost.ServerSocket.
 const socketProgram = "mariadb-socket"
 
-// rootOptions leads root's clients to the server's own MariaDB, which is the replica on the standby. The clients of other
-// users cannot read the file and skip it, so their scripts and cron jobs reach the manager from every server.
-const (
-	rootOptions     = "/etc/mysql/mariadb.conf.d/62-iwx-localhost-root.cnf"
-	rootOptionsText = "# Written by iwx-cluster-setup; see iwx-database(7). Only root may read this file.\n" +
-		"[client]\nsocket = " + localhost.ServerSocket + "\n"
-)
-
 // checkLocalhost fails unless the nodes' localhost can lead to this manager's MariaDB, and nobody else's.
 func checkLocalhost(s *local.Server) error {
 	name, port := s.Config.Database.Endpoint()
@@ -112,16 +104,19 @@ func (e *Enabling) copyAccounts() error {
 	}
 	for _, account := range plan.Create {
 		e.server.Notef("copied the account %s to %s", account.Original, account.Name)
-		for _, grant := range account.Grants {
+		grants, err := server.Grants(e.ctx, account)
+		if err != nil {
+			return err
+		}
+		for _, grant := range grants {
 			e.server.Notef("  %s", grant)
 		}
 	}
 	for _, account := range plan.Skipped {
-		e.server.Warnf("%s cannot log in from the nodes, because it is an administrator or has no password", account)
+		e.server.Warnf("%s cannot log in from the nodes, because %s", account, database.WhySkipped)
 	}
 	if plan.Skipped != nil {
-		e.server.Notef("hint: if an application uses such an account, give it its own: " +
-			"GRANT ALL ON DATABASE.* TO USER@localhost IDENTIFIED BY 'PASSWORD'")
+		e.server.Notef("hint: %s", database.SkippedHint)
 	}
 	return nil
 }
@@ -173,11 +168,10 @@ func (i *Installer) socketStep(beforeInstall bool) installer.Step {
 				return err
 			}
 			// Some versions of the unit delete the directory with the link whenever MariaDB stops.
-			dropIn := "/etc/systemd/system/" + unit + ".service.d/iwx-localhost.conf"
-			if err := atomicfile.WriteWithDir(dropIn, []byte("[Service]\nRuntimeDirectoryPreserve=yes\n"), 0o644); err != nil {
+			if err := atomicfile.WriteWithDir(socketDropIn(unit), []byte("[Service]\nRuntimeDirectoryPreserve=yes\n"), 0o644); err != nil {
 				return err
 			}
-			if err := atomicfile.WriteWithDir(rootOptions, []byte(rootOptionsText), 0o600); err != nil {
+			if err := (localhost.Link{Paths: i.paths}).LeadOnlyMaintenance(); err != nil {
 				return err
 			}
 			return atomicfile.WriteWithDir(localhost.ServerOptions, []byte(socketOptions(options, ownOptions)), 0o644)
