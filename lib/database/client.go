@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"iwx/lib/queue"
+	"iwx/lib/site/localhost"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -60,6 +61,8 @@ func (s *Server) options() (args []string) {
 		args = []string{"--no-defaults", "--socket=" + s.Socket}
 	case s.Socket != "":
 		args = []string{"--socket=" + s.Socket}
+	case localhost.OwnServer() != nil:
+		args = localhost.OwnServer()
 	case s.Own:
 		args = []string{"--protocol=socket"}
 	}

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"iwx/lib/local"
+	"iwx/lib/site/localhost"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
@@ -22,6 +24,14 @@ func AtSocket(here *local.Server) *Server {
 		s.Socket = filepath.Join(here.Root, "run/mysqld/mysqld.sock")
 	}
 	return s
+}
+
+// OwnClient returns the command by which root reaches this server's own MariaDB, even if that is a replica.
+func OwnClient() string {
+	if atomicfile.Exists(localhost.ServerOptions) {
+		return ClientProgram + " --socket=" + localhost.ServerSocket
+	}
+	return ClientProgram
 }
 
 // ErrAbsent is in the error of a server on which no MariaDB runs.

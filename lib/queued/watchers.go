@@ -8,6 +8,7 @@ import (
 	"iwx/lib/condition/board"
 	"iwx/lib/ops/mail/mailnode"
 	"iwx/lib/ops/services"
+	"iwx/lib/ops/setup/feature"
 	"iwx/lib/ops/sites/upkeep"
 	"iwx/lib/ops/status"
 	"iwx/lib/ops/users"
@@ -43,6 +44,7 @@ func (m *managerDaemon) watchers() []watcher {
 func (n *nodeDaemon) watchers() []watcher {
 	return append(n.commonWatchers(n.arrivals, nil),
 		watcher{"users", always, daemon.Every(time.Second).OnError(10 * time.Second), n.users.Find},
+		watcher{"root's database clients", n.isStandby, daemon.Every(5 * time.Second), feature.RootClientWatcher{Server: n.Server}.Find},
 		watcher{"mail load", always, daemon.Every(10 * time.Second), (&mailnode.LoadWatcher{Server: n.Server}).Find},
 	)
 }

@@ -134,10 +134,10 @@ func (s *initSystem) systemctl(args []string) (answer initAnswer) {
 			name += ".service"
 		}
 		var err error
-		if verb == "stop" || verb == "restart" {
+		if verb == "stop" || strings.HasSuffix(verb, "restart") {
 			s.stop(name)
 		}
-		if verb == "start" || verb == "restart" {
+		if verb == "start" || strings.HasSuffix(verb, "restart") {
 			err = s.start(name)
 		}
 		active, pid := "inactive", 0

@@ -338,7 +338,7 @@ func (r *Replica) HasAll(ctx context.Context, end failover.LogEnd, limit time.Du
 			return false, nil
 		case received && !applying && status["Slave_IO_Running"] != "No": // With both threads stopped, a start discards them.
 			return false, fault.Hint(fault.New(fault.Failed, "the replica has stopped applying the writes after GTID %s", applied),
-				"on the standby: mariadb -E -e 'START SLAVE SQL_THREAD; SHOW SLAVE STATUS'")
+				"on the standby: %s -E -e 'START SLAVE SQL_THREAD; SHOW SLAVE STATUS'", database.OwnClient())
 		default:
 			return false, fault.New(fault.Failed, "the replica is behind, so the writes after GTID %s, up to %s, could be lost", applied, end.Position)
 		}

@@ -66,11 +66,9 @@ func (r *Replica) aheadError() error {
 }
 
 // remember records the facts that rebuild needs.
-func (r *Replica) remember(ctx context.Context, own database.Variables) (err error) {
-	written, swappable := strings.Contains(own["gtid_binlog_state"], "-"+own["server_id"]+"-"), r.canSwap(ctx, own)
-	if written {
-		_, written, err = lastWrite(ctx, r.server, own)
-	}
+func (r *Replica) remember(ctx context.Context, own database.Variables) error {
+	written, err := r.hasOwnWrites(ctx, own)
+	swappable := r.canSwap(ctx, own)
 	names, listErr := r.server.Query(ctx, "SHOW DATABASES")
 	if err = cmp.Or(err, listErr); err != nil {
 		return err
@@ -98,7 +96,7 @@ func (r *Replica) rebuild(ctx context.Context, p *Primary, rec *record, o *KeepO
 		return r.foreignError(extra)
 	case !rec.Swappable:
 		return fault.Hint(fmt.Errorf("iwx can rebuild it only if the unit %s runs it, with all InnoDB files in its data directory", r.unit),
-			"to start over, run this on the standby, and then drop the databases there: mariadb -e 'STOP SLAVE; RESET SLAVE ALL'")
+			"to start over, run this on the standby, and then drop the databases there: %s -e 'STOP SLAVE; RESET SLAVE ALL'", database.OwnClient())
 	case unique && !o.Rebuild:
 		return fault.Hint(errors.New("it is not rebuilt automatically, because it has writes that the manager lacks"), rebuildHint)
 	case unique || dead: // the next rebuild must not delete this copy

@@ -141,7 +141,7 @@ func (r *Replica) repair(ctx context.Context, p *Primary, o *KeepOptions) error 
 		return optionsErr
 	case len(status) > 0:
 		return fault.Hint(fault.New(fault.Failed, "%s replicates from %s, which was not set up by iwx", r.server, status["Master_Host"]),
-			"if that is not needed, run on the standby: mariadb -e 'STOP SLAVE; RESET SLAVE ALL'")
+			"if that is not needed, run on the standby: %s -e 'STOP SLAVE; RESET SLAVE ALL'", database.OwnClient())
 	default:
 		return r.seed(ctx, p, own, rec, o)
 	}
@@ -167,7 +167,7 @@ func because(reason, err error) error {
 
 // Check waits up to limit until the replica has applied everything that p had when it was asked; current
 // reports that it has. The error says why the replica cannot take the primary's place. It can come with
-// current, if only settings are missing.
+// current, if settings are missing or somebody has written to the replica.
 func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (current bool, err error) {
 	if p.Broken != nil {
 		err := r.HasAll(ctx, *p.Broken, limit)
@@ -197,13 +197,46 @@ func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (c
 			return false, nil
 		}
 		whyLate = fault.Hint(fault.New(fault.Failed, "the replica on %s is more than %s behind the manager's MariaDB", s.Name, human.Duration(limit)),
-			"to see what it is waiting for, run on the standby: mariadb -e 'SHOW PROCESSLIST'; df -h")
+			"to see what it is waiting for, run on the standby: %s -e 'SHOW PROCESSLIST'; df -h", database.OwnClient())
 		return r.hasApplied(ctx, p.Settings["gtid_binlog_pos"])
 	}))
 	if errors.Is(err, errLate) {
 		err = whyLate
 	}
-	return err == nil, cmp.Or(err, optionsErr)
+	if err != nil {
+		return false, err
+	}
+	if optionsErr != nil {
+		return true, optionsErr
+	}
+	return true, r.checkUnwritten(ctx, own)
+}
+
+// checkUnwritten fails if somebody has written to the replica. Root can, although it is read-only.
+func (r *Replica) checkUnwritten(ctx context.Context, own database.Variables) error {
+	written, err := r.hasOwnWrites(ctx, own)
+	if err != nil || !written {
+		return err
+	}
+	return fault.Hint(fault.New(fault.Failed, "the replica on %s has been written to, so it differs from the manager's databases", r.server.Name),
+		"find the program that does that, such as a cron job of root; then, %s", rebuildHint)
+}
+
+// HasOwnWrites reports whether changes were made on this server since it became a replica.
+func (r *Replica) HasOwnWrites(ctx context.Context) (bool, error) {
+	own, err := r.server.Settings(ctx)
+	if err != nil {
+		return false, err
+	}
+	return r.hasOwnWrites(ctx, own)
+}
+
+func (r *Replica) hasOwnWrites(ctx context.Context, own database.Variables) (bool, error) {
+	if !strings.Contains(own["gtid_binlog_state"], "-"+own["server_id"]+"-") {
+		return false, nil
+	}
+	_, written, err := lastWrite(ctx, r.server, own)
+	return written, err
 }
 
 // CatchesUp asks p again, and reports whether the replica applies everything that p has now within limit.
@@ -218,12 +251,12 @@ func (r *Replica) CatchesUp(ctx context.Context, p *Primary, limit time.Duration
 
 // stoppedError returns the error for a replica of which a thread does not run. status is from ReplicaStatus.
 func (r *Replica) stoppedError(status map[string]string) error {
-	const start = "run on the standby: mariadb -e 'START SLAVE'"
+	start := "run on the standby: " + database.OwnClient() + " -e 'START SLAVE'"
 	if cause := cmp.Or(status["Last_SQL_Error"], status["Last_IO_Error"]); cause != "" {
 		cause, _, _ = strings.Cut(cause, " Query: ") // it can have a password, or the data of a site
 		return fault.Hint(fault.New(fault.Failed, "the replica on %s has stopped: %.300s", r.server.Name, cause), "fix the cause, then %s; or, %s", start, rebuildHint)
 	}
-	return fault.Hint(fault.New(fault.Failed, "the replica on %s was stopped", r.server.Name), start)
+	return fault.Hint(fault.New(fault.Failed, "the replica on %s was stopped", r.server.Name), "%s", start)
 }
 
 var errLate = errors.New("timed out")

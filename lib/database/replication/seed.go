@@ -151,7 +151,7 @@ func (p *Primary) request(ctx context.Context, line string) (in *incoming, _ con
 	context.AfterFunc(ctx, func() { conn.Close() })
 	in = &incoming{from: json.NewDecoder(conn), stall: time.AfterFunc(copyPatience, func() {
 		stop(fault.Hint(fault.New(fault.Busy, "the first copy of the databases has stalled for %s", human.Duration(copyPatience)),
-			"look for a locked table or a full disk, on the manager and on the standby: mariadb -e 'SHOW PROCESSLIST'"))
+			"look for a locked table or a full disk, on the manager and on the standby: %s -e 'SHOW PROCESSLIST'", database.OwnClient()))
 	})}
 	var info primaryInfo
 	if in.failure = cmp.Or(in.from.Decode(&info), info.err()); in.failure == nil {

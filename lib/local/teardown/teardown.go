@@ -77,6 +77,9 @@ func (s *Setup) All(ctx context.Context) (kept []string, err error) {
 	}
 	var failed []error
 	if !s.Rejoins {
+		if list, kept, err = s.returnShares(ctx, list); err != nil {
+			return nil, err
+		}
 		if err := s.RemoveSharedUsers(ctx); err != nil {
 			failed = append(failed, err)
 		}

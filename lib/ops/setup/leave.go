@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,6 +19,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/local/teardown"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/setup/feature"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/wait"
@@ -52,6 +54,7 @@ type Departure struct {
 	Ordered       chan struct{} // closed when the order arrives
 
 	once   sync.Once
+	left   []string // what closeMariaDB has left
 	status atomic.Pointer[cluster.LeaveProgress]
 }
 
@@ -110,6 +113,9 @@ func (d *Departure) Leave(ctx context.Context) error {
 	}
 
 	d.passMailOn(ctx)
+	if err := d.closeMariaDB(ctx); err != nil {
+		return err
+	}
 
 	// Converge to an empty profile. An item that cannot be removed, such as a mount in use, is
 	// reported and tried again.
@@ -160,6 +166,20 @@ func (d *Departure) Leave(ctx context.Context) error {
 	})
 }
 
+// closeMariaDB closes a former standby's MariaDB to the network. It only fails if ctx has ended.
+func (d *Departure) closeMariaDB(ctx context.Context) error {
+	return wait.Until(ctx, leaveTries().Failed, func() (bool, error) {
+		mariaDB, err := feature.PlanMariaDBReturn(ctx, d.Server)
+		if err == nil {
+			d.left, err = mariaDB.Run(ctx)
+		}
+		if err != nil {
+			d.reportWait(true, "MariaDB cannot be closed to the network: %s", fault.Message(err))
+		}
+		return err == nil, nil
+	})
+}
+
 // passMailOn flushes the queue of Postfix to the manager, for mailWait at most. It puts the remaining
 // messages on hold: without the settings of the cluster, Postfix would return them to their senders.
 func (d *Departure) passMailOn(ctx context.Context) {
@@ -193,6 +213,7 @@ func (d *Departure) UndoSetup(ctx context.Context) (err error) {
 			d.Log.Error("cannot undo the setup of this server", "error", err)
 			return false, nil
 		}
+		kept = slices.Concat(kept, d.left, standbyCopies(d.Server, nil))
 		d.Log.Info("this node has left its cluster, and its setup has been undone", "cluster", d.Server.Identity.ClusterName, "kept", kept)
 		return true, nil
 	})

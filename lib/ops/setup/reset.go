@@ -16,6 +16,7 @@ import (
 	"iwx/lib/local/teardown"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/appliers"
+	"iwx/lib/ops/setup/feature"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -59,7 +60,15 @@ func (here *Host) Reset(o ResetOptions) error {
 		}
 	}
 	notify := here.Identity != nil && here.Identity.Role == cluster.RoleNode && !o.Local
+	mariaDB, err := here.planMariaDBReturn()
+	if err != nil {
+		return err
+	}
+	restartsMariaDB := mariaDB != nil && mariaDB.Restarts()
 	if o.DryRun {
+		if restartsMariaDB {
+			here.Printf("would drop the cluster's accounts in MariaDB, and restart it to listen as before\n")
+		}
 		return here.printReset(notify)
 	}
 	question := "undo the unfinished setup of this server?"
@@ -70,6 +79,9 @@ func (here *Host) Reset(o ResetOptions) error {
 		}
 	}
 	if !o.Yes {
+		if restartsMariaDB {
+			here.Notef("MariaDB will restart")
+		}
 		if err := here.Ask("%s", question); err != nil {
 			return err
 		}
@@ -77,7 +89,15 @@ func (here *Host) Reset(o ResetOptions) error {
 	if err := here.Lock(); err != nil {
 		return err
 	}
-	return here.reset(notify)
+	return here.reset(notify, mariaDB)
+}
+
+// planMariaDBReturn returns nil for a server that stays in its cluster, or has never been in one.
+func (here *Host) planMariaDBReturn() (*feature.MariaDBReturn, error) {
+	if here.Identity == nil || here.Rejoins {
+		return nil, nil
+	}
+	return feature.PlanMariaDBReturn(here.Ctx, here.Server)
 }
 
 // printReset prints what would be undone.
@@ -98,6 +118,13 @@ func (here *Host) printReset(notify bool) error {
 			return err
 		}
 	}
+	shares, err := here.Teardown().MountedShares(list)
+	if err != nil {
+		return err
+	}
+	for _, share := range shares {
+		here.Printf("would move %s to %s, or else keep it mounted there\n", share.Files, share.Path)
+	}
 	words := map[string]string{teardown.Unit: "stop and disable", teardown.File: "remove", teardown.Directory: "remove"}
 	for _, u := range list {
 		here.Printf("would %s %s\n", words[u.Kind], here.Teardown().Target(u))
@@ -106,7 +133,7 @@ func (here *Host) printReset(notify bool) error {
 }
 
 // reset undoes the setup: first what came from the cluster, then what the setup has made.
-func (here *Host) reset(notify bool) error {
+func (here *Host) reset(notify bool, mariaDB *feature.MariaDBReturn) error {
 	release, err := here.StopDaemon()
 	if err != nil {
 		return err
@@ -131,6 +158,12 @@ func (here *Host) reset(notify bool) error {
 	if here.Identity != nil && here.IsManager() && here.CheckFence(here.Ctx) == nil {
 		// A manager that has been waiting since its boot is still read-only. A restart of MariaDB ends that too.
 		_ = replication.ReplicaOf(here.Server).Lead(here.Ctx, false)
+	}
+	var left []string
+	if mariaDB != nil {
+		if left, err = mariaDB.Run(here.Ctx); err != nil {
+			return fault.Hint(err, "fix the cause and run it again: iwx-cluster-setup reset")
+		}
 	}
 	held := 0
 	if here.Identity != nil {
@@ -191,7 +224,10 @@ func (here *Host) reset(notify bool) error {
 	} else {
 		here.Notef("this server is no longer %s", here.Description())
 	}
-	for _, what := range kept {
+	if !here.Rejoins {
+		left = append(left, standbyCopies(here.Server, kept)...)
+	}
+	for _, what := range append(kept, left...) {
 		here.Notef("left: %s", what)
 	}
 	if held > 0 {

@@ -66,6 +66,8 @@ type promotion struct {
 
 	promoted func() (wasReplica bool, err error) // waits for beginReplica
 
+	replicaWasWritten bool // valid once promoted has returned
+
 	reloadLater bool // systemd already has the share's new unit, so its next reload can wait until visitors are served
 
 	pausedShares []string // those whose views are paused, see pauseViews

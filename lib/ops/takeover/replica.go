@@ -211,7 +211,10 @@ func (p *promotion) beginReplica() {
 	}
 	wasReplica, force := false, p.known.Force
 	done := p.inBackground(func(ctx context.Context) (err error) {
-		wasReplica, err = lockReplica(ctx, p.Server, func(r *replication.Replica) (bool, error) { return r.Promote(ctx, force) })
+		wasReplica, err = lockReplica(ctx, p.Server, func(r *replication.Replica) (bool, error) {
+			p.replicaWasWritten, _ = r.HasOwnWrites(ctx) // Promote reports a MariaDB that does not answer.
+			return r.Promote(ctx, force)
+		})
 		return err
 	})
 	p.promoted = sync.OnceValues(func() (bool, error) {
@@ -229,6 +232,9 @@ func (p *promotion) makePrimary() *databases {
 	d := &databases{Host: p.Host, current: mirror.Replica, later: map[string]bool{}}
 	p.beginReplica()
 	wasReplica, err := p.promoted()
+	if wasReplica && p.replicaWasWritten {
+		p.Warnf("the replica had been written to, so the databases have changes that the old manager's did not; see its binary log")
+	}
 	switch {
 	case wasReplica && err == nil:
 		p.Notef("the database replica is now the primary")

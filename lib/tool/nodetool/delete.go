@@ -116,6 +116,10 @@ func describeSilence(c *cli.Context, node *cluster.Node) string {
 
 // removeAndWait orders the node to leave the cluster, and waits until it has left.
 func (v *deleteVerb) removeAndWait(c *cli.Context, server *local.Server, node *cluster.Node, progress string) error {
+	standby, err := server.Store.Standby(c)
+	if err != nil {
+		return err
+	}
 	if err := server.Store.StartLeaving(c, node.ID, server.Operator(), c.Now()); err != nil {
 		return err
 	}
@@ -156,6 +160,9 @@ func (v *deleteVerb) removeAndWait(c *cli.Context, server *local.Server, node *c
 		return err
 	}
 	c.Notef("deleted node %s, %s; it has undone its setup and is a standalone server again", node.Name, progress)
+	if standby.Node == node.ID {
+		c.Notef("left on %s: its copy of the shared files in %s, and of any databases", node.Name, server.Config.Standby.Directory)
+	}
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"iwx/lib/converge/firewall"
 	"iwx/lib/ops/setup/installer"
+	"iwx/lib/site/localhost"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
@@ -144,7 +145,7 @@ func (i *Installer) mariaDBSteps() []installer.Step {
 		Do: func() error { return errors.Join(i.needsRestart(unit), systemd.DisableNow(i.ctx, unit+".socket")) },
 	}
 	if i.movesSocket {
-		return []installer.Step{i.socketStep(false), settings, socket, i.startStep(unit), i.linkStep()}
+		return []installer.Step{i.socketStep(false), i.rootClientsStep(), settings, socket, i.startStep(unit), i.linkStep()}
 	}
 	return []installer.Step{settings, socket, i.startStep(unit)}
 }
@@ -163,7 +164,7 @@ func (i *Installer) mayUseHostNames() bool {
 
 // checkMariaDB logs in as root, and checks that other servers can connect.
 func (i *Installer) checkMariaDB() error {
-	port, err := command.Output(i.ctx, "mariadb", "-NBe", "SELECT @@port")
+	port, err := command.Output(i.ctx, "mariadb", append(localhost.OwnServer(), "-NBe", "SELECT @@port")...)
 	if err != nil {
 		return fault.Hint(err, "root must be able to log in through the socket without a password; see iwx-database(7)")
 	}
