@@ -16,7 +16,6 @@ import (
 
 	"iwx/lib/converge/firewall"
 	"iwx/lib/lb"
-	"iwx/lib/site/localhost"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
@@ -196,7 +195,7 @@ func (h Host) databasePort(ctx context.Context) uint16 {
 	case h.Role == Manager && h.Database.Server != "" && h.Database.Login == "":
 		_, text = h.Database.Endpoint()
 	case h.Replica: // a standby does not have the manager's settings
-		out, _ := h.Command(ctx, "mariadb", append(localhost.OwnServer(), "-NBe", "SELECT @@port")...)
+		out, _ := h.Command(ctx, "mariadb", "-NBe", "SELECT @@port")
 		text = cmp.Or(strings.TrimSpace(string(out)), "3306")
 	}
 	port, _ := strconv.ParseUint(text, 10, 16)

@@ -17,6 +17,7 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/appliers"
 	"iwx/lib/ops/setup/feature"
+	"iwx/lib/ops/users/crontabs"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -158,6 +159,9 @@ func (here *Host) reset(notify bool, mariaDB *feature.MariaDBReturn) error {
 	if here.Identity != nil && here.IsManager() && here.CheckFence(here.Ctx) == nil {
 		// A manager that has been waiting since its boot is still read-only. A restart of MariaDB ends that too.
 		_ = replication.ReplicaOf(here.Server).Lead(here.Ctx, false)
+		if err := crontabs.Resume(here.Ctx, here.Server); err != nil {
+			return fault.Hint(err, "fix the cause and run it again: iwx-cluster-setup reset")
+		}
 	}
 	var left []string
 	if mariaDB != nil {

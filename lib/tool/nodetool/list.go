@@ -19,7 +19,8 @@ import (
 
 type listVerb struct {
 	cli.Output
-	All bool `help:"Include nodes that have left or were deleted."`
+	All  bool `help:"Include nodes that have left or were deleted."`
+	Load bool `help:"Ask each server for its load, free memory and free disk space, and show those instead."`
 }
 
 // Run lists the members; on a node, that node.
@@ -27,6 +28,9 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 	nodes, head, err := loadNodes(c, server)
 	if err != nil {
 		return err
+	}
+	if v.Load {
+		return listLoad(c, server, nodes, v.Output)
 	}
 	var rows []nodeRow
 	for _, n := range nodes {
