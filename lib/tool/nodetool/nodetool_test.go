@@ -15,6 +15,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/pki"
+	"iwx/lib/condition/board"
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/daemon"
@@ -84,6 +85,7 @@ func (s *server) runs() {
 	waker, err := daemon.Listen(host.At(s.root).Run)
 	s.must(err)
 	s.t.Cleanup(func() { waker.Close() })
+	s.must(board.New(host.At(s.root).Conditions, time.Now, nil).Adopt())
 }
 
 // run runs iwx-node, and returns its output.
@@ -370,6 +372,11 @@ func TestOnANode(t *testing.T) {
 	out, _ = s.run(0, "show", "web1")
 	s.contains(out, "node web1 is current; its manager is at 127.0.9.1\n", "certificate expires")
 	s.run(0, "status")
+	conditions := host.At(s.root).Conditions
+	s.must(os.Rename(conditions, conditions+".lost"))
+	out, _ = s.run(3, "status")
+	s.contains(out, "unknown: the daemon has not saved its conditions")
+	s.must(os.Rename(conditions+".lost", conditions))
 	for _, args := range [][]string{{"show", "web2"}, {"status", "web2"}} {
 		_, message := s.run(1, args...)
 		s.contains(message, "this server is node web1 and has no information about \"web2\"", "hint: run this on the manager, at 127.0.9.1")
