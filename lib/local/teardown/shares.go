@@ -72,13 +72,24 @@ func (s *Setup) returnShares(ctx context.Context, notes []state.Undo) (rest []st
 		if whyNot == nil {
 			continue
 		}
-		if err := systemd.EnableNow(ctx, unit); err != nil {
+		if err := keepMounted(ctx, unit); err != nil {
 			return nil, nil, err
 		}
 		notes = slices.DeleteFunc(notes, func(note state.Undo) bool { return s.Target(note) == unit || s.Target(note) == share.unitFile })
 		kept = append(kept, fmt.Sprintf("%s, which %s mounts at %s, since %v", share.Files, share.unitFile, share.Path, whyNot))
 	}
 	return notes, kept, nil
+}
+
+// keepMounted enables a mount again. It starts one only if it is not mounted, since that would wait for its device.
+func keepMounted(ctx context.Context, unit string) error {
+	if err := systemd.Do(ctx, "enable", unit); err != nil {
+		return err
+	}
+	if isMounted, err := systemd.IsActive(ctx, unit); err != nil || isMounted {
+		return err
+	}
+	return systemd.Do(ctx, "start", unit)
 }
 
 // moveFiles renames the files to the share's path, or says why it cannot.
