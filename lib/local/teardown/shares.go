@@ -68,17 +68,26 @@ func (s *Setup) returnShares(ctx context.Context, notes []state.Undo) (rest []st
 		if err := systemd.Do(ctx, "disable --no-reload", unit); err != nil {
 			return nil, nil, err
 		}
-		whyNot := share.moveFiles()
-		if whyNot == nil {
-			continue
+		notes = slices.DeleteFunc(notes, func(note state.Undo) bool { return s.Target(note) == unit || s.Target(note) == share.unitFile })
+		if whyNot := share.moveFiles(); whyNot != nil {
+			kept = append(kept, fmt.Sprintf("%s, which %s mounts at %s, since %v", share.Files, share.unitFile, share.Path, whyNot))
+			err = keepMounted(ctx, unit)
+		} else {
+			err = share.removeUnit(ctx)
 		}
-		if err := keepMounted(ctx, unit); err != nil {
+		if err != nil {
 			return nil, nil, err
 		}
-		notes = slices.DeleteFunc(notes, func(note state.Undo) bool { return s.Target(note) == unit || s.Target(note) == share.unitFile })
-		kept = append(kept, fmt.Sprintf("%s, which %s mounts at %s, since %v", share.Files, share.unitFile, share.Path, whyNot))
 	}
 	return notes, kept, nil
+}
+
+// removeUnit makes systemd forget the mount. Stopping it would also stop every service that works in the share.
+func (m MountedShare) removeUnit(ctx context.Context) error {
+	if err := atomicfile.Remove(m.unitFile); err != nil {
+		return err
+	}
+	return systemd.Do(ctx, "daemon-reload")
 }
 
 // keepMounted enables a mount again. It starts one only if it is not mounted, since that would wait for its device.
@@ -114,7 +123,9 @@ func (m MountedShare) moveFiles() error {
 	}
 	err = renameOverMount(m.Files, m.Path, isMounted)
 	switch {
-	case errors.Is(err, unix.ENOTEMPTY) && len(entries) == 0: // Only the files below the mount count.
+	case errors.Is(err, unix.ENOTEMPTY) && len(entries) == 0 && isMounted: // Only the files below the mount count.
+		return os.NewSyscallError("umount", unix.Unmount(m.Path, unix.MNT_DETACH))
+	case errors.Is(err, unix.ENOTEMPTY) && len(entries) == 0:
 		return nil
 	case errors.Is(err, unix.ENOTEMPTY):
 		return errors.New("that mount hides other files")
