@@ -228,6 +228,9 @@ const module = "share"
 // only copy: in the new share of a restored manager, and at a mount point whose file system is not mounted.
 const marker = ".iwx-mirrored"
 
+// Unmark removes that file from a share that is no longer mirrored.
+func Unmark(share string) error { return os.Remove(filepath.Join(share, marker)) }
+
 // checkMarker protects the mirror from a share that is empty by accident. If the share lacks the marker file
 // and the mirror has files (full), it fails: rsync would delete them. If the mirror is empty, it creates the
 // marker.

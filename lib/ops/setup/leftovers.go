@@ -8,7 +8,18 @@ import (
 
 	"iwx/lib/cluster/standby"
 	"iwx/lib/local"
+	"iwx/lib/mail/mailserver"
 )
+
+// unmarkShares removes what the standby's copying has put into the shares of a manager that leaves its cluster.
+func (here *Host) unmarkShares() {
+	if here.Identity == nil || !here.IsManager() || here.Rejoins || here.Config.Storage.Server != "" {
+		return
+	}
+	for _, share := range append(here.Config.Storage.Paths(), mailserver.Mailboxes) {
+		_ = standby.Unmark(here.inRoot(share)) // Most have none, and it does no harm.
+	}
+}
 
 // standbyCopies names the customers' files that a former standby still has. kept names the mounts that stay.
 func standbyCopies(server *local.Server, kept []string) (left []string) {

@@ -213,6 +213,7 @@ func (here *Host) reset(notify bool, mariaDB *feature.MariaDBReturn) error {
 	}
 
 	// Undo what the setup has made, and print what is left.
+	here.unmarkShares()
 	hadReserve := reserve.Enabled(here.Paths)
 	if here.Identity != nil { // After a lost state, the keys are older than its notes. They would look like another loss.
 		if err := os.RemoveAll(here.PKI); err != nil {
