@@ -213,7 +213,7 @@ func (d *Departure) UndoSetup(ctx context.Context) (err error) {
 			d.Log.Error("cannot undo the setup of this server", "error", err)
 			return false, nil
 		}
-		kept = slices.Concat(kept, d.left, standbyCopies(d.Server, nil))
+		kept = slices.Concat(kept, d.left, standbyCopies(d.Server.Root, d.Server.LatestConfig(), nil))
 		d.Log.Info("this node has left its cluster, and its setup has been undone", "cluster", d.Server.Identity.ClusterName, "kept", kept)
 		return true, nil
 	})

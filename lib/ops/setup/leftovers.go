@@ -7,26 +7,23 @@ import (
 	"strings"
 
 	"iwx/lib/cluster/standby"
-	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/sys/conf"
 )
 
 // unmarkShares removes what the standby's copying has put into the shares of a manager that leaves its cluster.
-func (here *Host) unmarkShares() {
-	if here.Identity == nil || !here.IsManager() || here.Rejoins || here.Config.Storage.Server != "" {
+func (here *Host) unmarkShares(config *conf.Config) {
+	if here.Identity == nil || !here.IsManager() || here.Rejoins || config.Storage.Server != "" {
 		return
 	}
-	for _, share := range append(here.Config.Storage.Paths(), mailserver.Mailboxes) {
+	for _, share := range append(config.Storage.Paths(), mailserver.Mailboxes) {
 		_ = standby.Unmark(here.inRoot(share)) // Most have none, and it does no harm.
 	}
 }
 
 // standbyCopies names the customers' files that a former standby still has. kept names the mounts that stay.
-func standbyCopies(server *local.Server, kept []string) (left []string) {
-	if server.Config.Standby.Directory == "" {
-		return nil
-	}
-	dir := filepath.Join("/", server.Root, server.Config.Standby.Directory)
+func standbyCopies(root string, config *conf.Config, kept []string) (left []string) {
+	dir := filepath.Join("/", root, config.Standby.Directory)
 	files, replaced := standby.Files(dir, "/"), filepath.Join(dir, "replaced")
 	isMounted := slices.ContainsFunc(kept, func(what string) bool { return strings.HasPrefix(what, files) })
 	if !isMounted && hasFiles(files) {

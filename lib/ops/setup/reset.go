@@ -19,6 +19,7 @@ import (
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/ops/users/crontabs"
 	"iwx/lib/sys/command"
+	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
@@ -213,7 +214,11 @@ func (here *Host) reset(notify bool, mariaDB *feature.MariaDBReturn) error {
 	}
 
 	// Undo what the setup has made, and print what is left.
-	here.unmarkShares()
+	config, err := conf.Load(here.Ctx, here.Paths.Config)
+	if err != nil { // Invalid settings must not keep a server in its cluster.
+		config = conf.Default()
+	}
+	here.unmarkShares(&config)
 	hadReserve := reserve.Enabled(here.Paths)
 	if here.Identity != nil { // After a lost state, the keys are older than its notes. They would look like another loss.
 		if err := os.RemoveAll(here.PKI); err != nil {
@@ -230,7 +235,7 @@ func (here *Host) reset(notify bool, mariaDB *feature.MariaDBReturn) error {
 		here.Notef("this server is no longer %s", here.Description())
 	}
 	if !here.Rejoins {
-		left = append(left, standbyCopies(here.Server, kept)...)
+		left = append(left, standbyCopies(here.Root, &config, kept)...)
 	}
 	for _, what := range append(kept, left...) {
 		here.Notef("left: %s", what)
