@@ -14,6 +14,7 @@ import (
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/relay"
 	"iwx/lib/mail/mailitem"
+	"iwx/lib/site/ownphp"
 	"iwx/lib/site/running"
 	"iwx/lib/site/siteitem"
 	"iwx/lib/site/vhost"
@@ -46,6 +47,14 @@ func (d *daemonBase) hasFenceToTest() bool { return failover.Of(d.keeper.Desired
 
 func (m *managerDaemon) exportsShares() bool {
 	return m.hasItem(storage.KindExport) && m.LatestConfig().Storage.Server == ""
+}
+
+// hasOwnShares reports whether the manager exports shares for the administrator's own applications.
+func (m *managerDaemon) hasOwnShares() bool { return m.HasSystemd() && ownphp.Needed(m.LatestConfig()) }
+
+func (m *managerDaemon) hasNodes() bool {
+	known := m.profiles.Last()
+	return known != nil && len(known.Members) > 0
 }
 
 func (m *managerDaemon) hasStandby() bool {

@@ -13,7 +13,9 @@ import (
 	"iwx/lib/ops/status"
 	"iwx/lib/ops/users"
 	"iwx/lib/ops/users/crontabs"
+	"iwx/lib/site/ownphp"
 	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/systemd"
 )
 
@@ -33,10 +35,12 @@ func (w watcher) failure() string { return "cannot check the " + w.name }
 // watchers returns those of the manager.
 func (m *managerDaemon) watchers() []watcher {
 	publisher := &users.Publisher{Server: m.Server, Switching: m.role.Switching, Head: m.rules.Head}
+	ownLocks := &ownphp.Watcher{Root: m.Root, Libexec: host.LibexecDir, Config: m.LatestConfig, HasNodes: m.hasNodes, Now: m.Now}
 	return append(m.commonWatchers(m.arrivals, m.role.Switching),
 		watcher{"users", always, daemon.Every(time.Second).OnError(10 * time.Second), publisher.Find},
 		watcher{"crontabs", always, daemon.Every(2 * time.Second).OnError(10 * time.Second), crontabs.Keeper{Server: m.Server, Serving: m.role.Serving}.Find},
 		watcher{"caches", always, daemon.Every(30 * time.Second), m.caches().Find},
+		watcher{"file locks", m.hasOwnShares, daemon.Every(5 * time.Second).OnError(time.Minute), ownLocks.Find},
 	)
 }
 

@@ -32,7 +32,7 @@ func layers() [][]string {
 		// load balancing
 		{"lib/lb/health", "lib/lb", "lib/lb/export", "lib/lb/pulse", "lib/lb/endpoint", "lib/lb/relay", "lib/lb/relay/relayhost", "lib/lb/vip", "lib/lb/ipvs", "lib/lb/haproxy"},
 		// sites
-		{"lib/site/webmodule", "lib/site", "lib/site/siteitem", "lib/site/hostkeys", "lib/site/hidepid", "lib/site/running", "lib/site/phpinstall", "lib/site/weblog", "lib/site/job", "lib/site/localhost", "lib/site/crontab", "lib/site/certorder", "lib/site/acme", "lib/site/account", "lib/site/webconf", "lib/site/visit", "lib/site/sandbox", "lib/site/vhost", "lib/site/phpfpm", "lib/site/phpfpm/sessions", "lib/site/unit", "lib/site/pagecache", "lib/site/locks", "lib/site/supervisor", "lib/site/selftest", "lib/site/sftp", "lib/site/realip"},
+		{"lib/site/webmodule", "lib/site", "lib/site/siteitem", "lib/site/hostkeys", "lib/site/hidepid", "lib/site/running", "lib/site/phpinstall", "lib/site/weblog", "lib/site/job", "lib/site/localhost", "lib/site/crontab", "lib/site/certorder", "lib/site/acme", "lib/site/account", "lib/site/webconf", "lib/site/visit", "lib/site/sandbox", "lib/site/vhost", "lib/site/phpfpm", "lib/site/phpfpm/sessions", "lib/site/unit", "lib/site/pagecache", "lib/site/locks", "lib/site/ownphp", "lib/site/supervisor", "lib/site/selftest", "lib/site/sftp", "lib/site/realip"},
 		// zones
 		{"lib/dns", "lib/dns/dnsitem", "lib/dns/bind", "lib/dns/lookup"},
 		// mailboxes

@@ -29,6 +29,7 @@ func (here *Host) ManagerSteps(id *cluster.Identity, shares Step) []Step {
 	return []Step{
 		here.nftablesStep(), here.stateStep(), here.MakeDirectories(), here.configStep(), shares, here.firewallStep(),
 		here.processesStep(), here.keysStep(), here.engineStep(), here.managerStep(id), here.UnitStep(local.DaemonUnit, BackupTimer),
+		here.LockFilterStep(),
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"iwx/lib/cluster"
@@ -18,6 +19,7 @@ import (
 	"iwx/lib/ops/appliers"
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/ops/users/crontabs"
+	"iwx/lib/site/ownphp"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
@@ -67,9 +69,13 @@ func (here *Host) Reset(o ResetOptions) error {
 		return err
 	}
 	restartsMariaDB := mariaDB != nil && mariaDB.Restarts()
+	filtered := strings.Join(ownphp.Filtered(here.Root), " and ")
 	if o.DryRun {
 		if restartsMariaDB {
 			here.Printf("would drop the cluster's accounts in MariaDB, and restart it to listen as before\n")
+		}
+		if filtered != "" {
+			here.Printf("would restart %s without the filter for file locks\n", filtered)
 		}
 		return here.printReset(notify)
 	}
@@ -83,6 +89,9 @@ func (here *Host) Reset(o ResetOptions) error {
 	if !o.Yes {
 		if restartsMariaDB {
 			here.Notef("MariaDB will restart")
+		}
+		if filtered != "" {
+			here.Notef("%s will restart", filtered)
 		}
 		if err := here.Ask("%s", question); err != nil {
 			return err
@@ -164,11 +173,16 @@ func (here *Host) reset(notify bool, mariaDB *feature.MariaDBReturn) error {
 			return fault.Hint(err, "fix the cause and run it again: iwx-cluster-setup reset")
 		}
 	}
-	var left []string
+	left, err := ownphp.Disable(here.Ctx, here.Root)
+	if err != nil {
+		return fault.Hint(err, "fix the cause and run it again: iwx-cluster-setup reset")
+	}
 	if mariaDB != nil {
-		if left, err = mariaDB.Run(here.Ctx); err != nil {
+		inMariaDB, err := mariaDB.Run(here.Ctx)
+		if err != nil {
 			return fault.Hint(err, "fix the cause and run it again: iwx-cluster-setup reset")
 		}
+		left = append(left, inMariaDB...)
 	}
 	held := 0
 	if here.Identity != nil {

@@ -45,7 +45,8 @@
 // Each action is a method of the same name. install.go has what install shares with a restore, and ownlog.go what prepare
 // takes from this node's own state.
 //
-// Copy rest, install and serve also move the caches on the manager's loopback (caches.go).
+// Copy rest, install and serve also move the caches on the manager's loopback (caches.go). Serve first restarts the
+// administrator's own PHP-FPM and Apache behind the filter for file locks.
 //
 // Mount also begins to promote the replica, so the action of that name only waits for the result.
 //

@@ -148,7 +148,7 @@ func (r *restore) install() error {
 }
 
 func (r *restore) startUnits() error {
-	steps := []setup.Step{r.UnitStep(local.DaemonUnit), r.UnitStep(setup.BackupTimer)}
+	steps := []setup.Step{r.UnitStep(local.DaemonUnit), r.UnitStep(setup.BackupTimer), r.LockFilterStep()}
 	balancing, err := r.Store.Balancing(r.Ctx)
 	if err != nil {
 		return err

@@ -31,6 +31,7 @@ const (
 	firstChecks   = time.Second      // for the balancer to check the services that are running
 	headStart     = time.Second      // for the first pages, before mail and the daemon take up the processors
 	mailHeadStart = 5 * time.Second  // at most, for mail to start before the daemon
+	filterLimit   = 5 * time.Second  // for the administrator's own PHP-FPM and Apache to restart; clients wait
 	freeLimit     = 30 * time.Second // for an old manager to give up its addresses
 	routeLimit    = time.Minute      // for one run of standby.address_command
 )
@@ -41,6 +42,8 @@ func (p *promotion) serve() error {
 	if err != nil {
 		return err
 	}
+	awaitFilter := p.filterLocks()
+	defer awaitFilter()
 	p.startCaches()
 	if p.HasSystemd() && !p.QueueDaemon().Runs() { // else the daemon has done it
 		if err := p.beginServing(&balancing); err != nil {
@@ -60,6 +63,23 @@ func (p *promotion) serve() error {
 			"%s\nthen: iwx-standby promote", p.QueueDaemon().Hint())
 	}
 	return err
+}
+
+// filterLocks restarts the administrator's own PHP-FPM and Apache, so that the nodes see their file locks. It waits only
+// up to filterLimit, since a worker that hangs on the old manager's share may not end until this server exports that.
+// finish waits for the result, and warns of a failure.
+func (p *promotion) filterLocks() (finish func()) {
+	pending, done := context.WithCancel(p.Ctx)
+	result := p.inBackground(func(ctx context.Context) error {
+		defer done()
+		return p.EnableLockFilter(ctx)
+	})
+	_ = wait.Sleep(pending, filterLimit) // It ends early once the restart is done.
+	return func() {
+		if err := <-result; err != nil {
+			p.Warnf("file locks do not hold between servers yet: %s", fault.Message(err))
+		}
+	}
 }
 
 // managerUnits returns the units that a manager with these balancer settings runs.

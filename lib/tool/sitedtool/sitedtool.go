@@ -54,6 +54,10 @@ type grammar struct {
 	Cache     bool `hidden:"" help:"Run the page cache (internal)."`
 	Locks     bool `hidden:"" help:"Take the sites' file locks on the manager (internal)."`
 	Login     bool `hidden:"" help:"Check an SFTP password for PAM (internal)."`
+
+	Filter   string   `hidden:"" help:"Run the command of this unit behind the filter for file locks (internal)."`
+	Unfilter bool     `hidden:"" help:"Restart PHP-FPM and Apache without that filter (internal)."`
+	Command  cli.Argv `arg:"" optional:"" passthrough:"partial" complete:"command"`
 }
 
 // Daemon implements cli.Daemon.
@@ -62,6 +66,12 @@ func (*grammar) Daemon() {}
 // Run serves until a signal stops it. On SIGHUP it executes itself again, which loads a new version and new
 // settings. With a web server's command, it is the relay of a site's own Apache instead.
 func (g *grammar) Run(c *cli.Context) error {
+	if g.Filter != "" || g.Command != nil {
+		return g.execFiltered(c)
+	}
+	if g.Unfilter {
+		return unfilter(c)
+	}
 	if g.Server != nil {
 		return g.relay(c)
 	}
