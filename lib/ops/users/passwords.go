@@ -79,7 +79,8 @@ func (p *passwords) missing(rows []shareduser.Row) []shareduser.Row {
 // fetchPasswords gets the passwords of the rows that this node does not have already.
 func fetchPasswords(ctx context.Context, server *local.Server, rows []shareduser.Row) (*passwords, error) {
 	found := &passwords{}
-	if rows = found.missing(rows); len(rows) == 0 {
+	rows = found.missing(rows)
+	if len(rows) == 0 {
 		return found, nil
 	}
 
@@ -88,7 +89,8 @@ func fetchPasswords(ctx context.Context, server *local.Server, rows []shareduser
 	if err := found.Fetch(ctx, server, first, 0); err != nil {
 		return nil, err
 	}
-	if rows = found.missing(rows); len(rows) == 0 {
+	rows = found.missing(rows)
+	if len(rows) == 0 {
 		return found, nil
 	}
 	own, err := hashesOf(server.Root, found.Key, recordsOf(rows))
