@@ -4,7 +4,7 @@
 // choose the server that does it. So Postfix has to deliver by LMTP to the quorum IP, and POP3 and IMAP have to be on the
 // manager alone. Both follow the manager's role in a takeover.
 //
-// The manager's configuration stands for that of all servers. Tables such as transport_maps are not searched.
+// The manager's configuration stands for that of all servers. Transport tables in SQL or LDAP are not searched.
 package delivery
 
 import (
@@ -86,16 +86,25 @@ func (d Delivery) CheckPostfix(policies []lb.Policy) error {
 	if len(d.stray) == 0 || !usesManager || slices.ContainsFunc(policies, isSpread) {
 		return nil
 	}
+	lmtp := fmt.Sprintf("lmtp:inet:[%s]:%d", d.quorum, lmtpPort)
+	hints := []string{fmt.Sprintf("have Dovecot accept LMTP at port %d, from the cluster only; see MAIL in iwx-balancing(7)", lmtpPort)}
 	var found, wanted []string
 	for _, r := range d.stray {
+		if r.table != "" {
+			found = append(found, r.value+" in "+r.setting)
+			hints = append(hints, fmt.Sprintf("then replace %s with %s in %s, and push it", r.value, lmtp, r.table))
+			continue
+		}
 		found = append(found, r.setting+" = "+r.value)
 		setting := strings.Replace(r.setting, "mailbox_command", "mailbox_transport", 1)
-		wanted = append(wanted, fmt.Sprintf("'%s=lmtp:inet:[%s]:%d'", setting, d.quorum, lmtpPort))
+		wanted = append(wanted, fmt.Sprintf("'%s=%s'", setting, lmtp))
+	}
+	if wanted != nil {
+		hints = append(hints, "then set this, and push it: postconf "+strings.Join(wanted, " "))
 	}
 	err := fault.New(fault.Failed, "several servers' Dovecots could open one mailbox and corrupt it, because Postfix has %s",
 		strings.Join(found, " and "))
-	return fault.Hint(err, "have Dovecot accept LMTP at port %d, from the cluster only; see MAIL in iwx-balancing(7)\n"+
-		"then set this, and push it: postconf %s", lmtpPort, strings.Join(wanted, " "))
+	return fault.Hint(err, "%s", strings.Join(hints, "\n"))
 }
 
 // CheckClients fails if mail is delivered on the manager, and one of the policies sends mail clients elsewhere. verb is that

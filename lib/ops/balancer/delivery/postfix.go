@@ -16,12 +16,14 @@ import (
 type route struct {
 	setting, value string
 	host           string // of an LMTP server; "" for a program or a socket on the same server
+	table          string // the lookup table of the setting that has the value, if any
 }
 
 // postfix is the configuration of a server's Postfix.
 type postfix struct {
 	settings map[string]string
 	services map[string][]string // the command line of each transport in master.cf
+	entries  []route             // the results in the transport tables, whose hosts are not known yet
 }
 
 // transportSettings returns the settings that name the transport to mailboxes; see postconf(5).
@@ -38,7 +40,7 @@ func readPostfix(ctx context.Context, root string) (postfix, error) {
 		return p, nil
 	}
 	args := []string{"-c", dir, "-x", "myhostname", "virtual_mailbox_domains", "mailbox_command"}
-	out, err := command.Recall(ctx, files, "postconf", append(args, transportSettings()...)...)
+	out, err := command.Recall(ctx, files, "postconf", slices.Concat(args, transportSettings(), tableSettings())...)
 	if err != nil {
 		return p, err
 	}
@@ -56,30 +58,34 @@ func readPostfix(ctx context.Context, root string) (postfix, error) {
 			p.services[fields[0]] = fields[commandField:]
 		}
 	}
-	return p, nil
+	p.entries, err = readTables(ctx, dir, p.settings)
+	return p, err
 }
 
 // routes returns the settings in effect that lead to a mailbox server. Postfix's own delivery agents touch no index.
 func (p postfix) routes() (list []route) {
+	var candidates []route
 	for _, setting := range transportSettings() {
-		if setting == "virtual_transport" && p.settings["virtual_mailbox_domains"] == "" {
-			continue
+		if setting != "virtual_transport" || p.settings["virtual_mailbox_domains"] != "" {
+			candidates = append(candidates, route{setting: setting, value: p.settings[setting]})
 		}
-		value := p.settings[setting]
-		transport, nexthop, _ := strings.Cut(value, ":")
+	}
+	for _, r := range append(candidates, p.entries...) {
+		transport, nexthop, _ := strings.Cut(r.value, ":")
 		argv := p.services[transport]
 		switch {
 		case len(argv) == 0:
 		case argv[0] == "lmtp":
-			list = append(list, route{setting, value, lmtpHost(nexthop)})
+			r.host = lmtpHost(nexthop)
+			list = append(list, r)
 		case argv[0] == "pipe" && runsDovecot(strings.Join(argv, " ")):
-			list = append(list, route{setting, value, ""})
+			list = append(list, r)
 		}
 	}
 
 	// mailbox_transport takes precedence; see local(8).
 	if value := p.settings["mailbox_command"]; runsDovecot(value) && p.settings["mailbox_transport"] == "" {
-		list = append(list, route{"mailbox_command", value, ""})
+		list = append(list, route{setting: "mailbox_command", value: value})
 	}
 	return list
 }
