@@ -6,17 +6,17 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/converge/storage"
+	"iwx/lib/site/sandbox"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
-	"iwx/lib/sys/panics"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/systemd"
 )
 
@@ -25,22 +25,19 @@ import (
 
 // MountedShare is such a mount.
 type MountedShare struct {
-	Path, Files string
-	unitFile    string
+	Path, Files        string
+	unitFile, unitText string
 }
 
 // MountedShares returns the mounts that a promotion has noted.
 func (s *Setup) MountedShares(notes []state.Undo) (shares []MountedShare, err error) {
-	for _, note := range notes {
-		if note.Kind != File || filepath.Dir(note.Target) != storage.UnitDir || filepath.Ext(note.Target) != ".mount" {
-			continue
-		}
-		share := MountedShare{unitFile: s.Target(note)}
-		text, err := atomicfile.ReadText(share.unitFile)
+	for _, file := range s.mountUnitFiles(notes) {
+		share := MountedShare{unitFile: file}
+		share.unitText, err = atomicfile.ReadText(file)
 		if err != nil {
 			return nil, err
 		}
-		for line := range strings.Lines(text) {
+		for line := range strings.Lines(share.unitText) {
 			switch name, value, _ := strings.Cut(strings.TrimSpace(line), "="); name {
 			case "What":
 				share.Files = value
@@ -48,49 +45,89 @@ func (s *Setup) MountedShares(notes []state.Undo) (shares []MountedShare, err er
 				share.Path = value
 			}
 		}
-		if strings.Contains(text, "\nOptions=bind\n") {
+		if strings.Contains(share.unitText, "\nOptions=bind\n") {
 			shares = append(shares, share)
 		}
 	}
 	return shares, nil
 }
 
+func (s *Setup) mountUnitFiles(notes []state.Undo) (files []string) {
+	for _, note := range notes {
+		if note.Kind == File && filepath.Dir(note.Target) == storage.UnitDir && filepath.Ext(note.Target) == ".mount" {
+			files = append(files, s.Target(note))
+		}
+	}
+	return files
+}
+
 // returnShares moves the files of the mounted shares to their own paths. It returns the notes that are still to be
-// undone, and describes the mounts that stay.
+// undone, and describes the mounts that stay. Wherever it is interrupted, the files are at those paths, also after a boot.
 func (s *Setup) returnShares(ctx context.Context, notes []state.Undo) (rest []state.Undo, kept []string, err error) {
 	shares, err := s.MountedShares(notes)
 	if err != nil {
 		return nil, nil, err
 	}
+	var settled []string // the files of units that must not be undone like others
 	for _, share := range shares {
-		// After an interruption and a boot, the unit would create an empty directory and mount that over the files.
-		unit := filepath.Base(share.unitFile)
-		if err := systemd.Do(ctx, "disable --no-reload", unit); err != nil {
-			return nil, nil, err
-		}
-		notes = slices.DeleteFunc(notes, func(note state.Undo) bool { return s.Target(note) == unit || s.Target(note) == share.unitFile })
-		if whyNot := share.moveFiles(); whyNot != nil {
-			kept = append(kept, fmt.Sprintf("%s, which %s mounts at %s, since %v", share.Files, share.unitFile, share.Path, whyNot))
-			err = keepMounted(ctx, unit)
-		} else {
-			err = share.removeUnit(ctx)
-		}
+		left, err := share.giveBack(ctx)
 		if err != nil {
 			return nil, nil, err
 		}
+		if left != "" {
+			kept = append(kept, left)
+			settled = append(settled, share.unitFile)
+		}
+	}
+
+	// systemd only has to forget the removed units, including those of an interrupted run. Stopping one would also stop
+	// every service that works in its share.
+	removed := lists.Filter(s.mountUnitFiles(notes), atomicfile.IsMissing)
+	if len(removed) > 0 {
+		if err := systemd.Do(ctx, "daemon-reload"); err != nil {
+			return nil, nil, err
+		}
+	}
+	for _, file := range append(settled, removed...) {
+		notes = slices.DeleteFunc(notes, func(note state.Undo) bool {
+			return s.Target(note) == file || s.Target(note) == filepath.Base(file)
+		})
 	}
 	return notes, kept, nil
 }
 
-// removeUnit makes systemd forget the mount. Stopping it would also stop every service that works in the share.
-func (m MountedShare) removeUnit(ctx context.Context) error {
-	if err := atomicfile.Remove(m.unitFile); err != nil {
-		return err
+// giveBack moves the files to the share's path and removes the unit's file, or else keeps the mount and describes it.
+func (m MountedShare) giveBack(ctx context.Context) (left string, err error) {
+	if err := m.requireFiles(); err != nil {
+		return "", err
 	}
-	return systemd.Do(ctx, "daemon-reload")
+	unit := filepath.Base(m.unitFile)
+	if whyNot := m.moveFiles(); whyNot != nil {
+		left = fmt.Sprintf("%s, which %s mounts at %s, since %v", m.Files, m.unitFile, m.Path, whyNot)
+		return left, keepMounted(ctx, unit)
+	}
+	if err := atomicfile.SyncDir(filepath.Dir(m.Path)); err != nil { // A power cut must not undo the move once the unit is gone.
+		return "", err
+	}
+	if err := systemd.Do(ctx, "disable --no-reload", unit); err != nil {
+		return "", err
+	}
+	return "", atomicfile.Remove(m.unitFile)
 }
 
-// keepMounted enables a mount again. It starts one only if it is not mounted, since that would wait for its device.
+// requireFiles makes the unit do nothing once the files have moved. Otherwise, after an interruption and a boot, it would
+// create an empty directory and mount that over them.
+func (m MountedShare) requireFiles() error {
+	condition := "ConditionPathExists=" + m.Files + "\n"
+	if strings.Contains(m.unitText, condition) {
+		return nil
+	}
+	text := strings.Replace(m.unitText, "[Unit]\n", "[Unit]\n"+condition, 1)
+	return atomicfile.Write(m.unitFile, []byte(text), 0o644)
+}
+
+// keepMounted makes sure that a mount is enabled. It starts one only if it is not mounted, since that would wait for its
+// device.
 func keepMounted(ctx context.Context, unit string) error {
 	if err := systemd.Do(ctx, "enable", unit); err != nil {
 		return err
@@ -142,21 +179,16 @@ func renameOverMount(from, to string, isMounted bool) error {
 	if !isMounted {
 		return unix.Rename(from, to)
 	}
-	result := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread() // The thread ends with this goroutine, and its namespace with it.
-		result <- panics.Catch(func() error {
-			if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
-				return os.NewSyscallError("unshare", err)
-			}
-			if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
-				return os.NewSyscallError("mount", err)
-			}
-			if err := unix.Unmount(to, unix.MNT_DETACH); err != nil {
-				return os.NewSyscallError("umount", err)
-			}
-			return unix.Rename(from, to)
-		})
-	}()
-	return <-result
+	return sandbox.OnOwnThread(func() error {
+		if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
+			return os.NewSyscallError("unshare", err)
+		}
+		if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
+			return os.NewSyscallError("mount", err)
+		}
+		if err := unix.Unmount(to, unix.MNT_DETACH); err != nil {
+			return os.NewSyscallError("umount", err)
+		}
+		return unix.Rename(from, to)
+	})
 }

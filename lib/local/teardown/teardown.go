@@ -23,6 +23,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/systemd"
 )
 
@@ -140,7 +141,7 @@ func (s *Setup) undo(ctx context.Context, u state.Undo) (kept string, err error)
 
 // Sweep removes the state file first, since without it this server is not set up. Then it removes the files
 // that belong to the state, also those of a run that was killed. If the directory of the state has other
-// files, it stays, and kept names it with the reason.
+// files, it stays, and kept names them.
 func Sweep(paths host.Paths) (kept string, err error) { return sweep(paths, false) }
 
 func sweep(paths host.Paths, rejoins bool) (kept string, err error) {
@@ -170,9 +171,35 @@ func sweep(paths host.Paths, rejoins bool) (kept string, err error) {
 	case errors.Is(err, os.ErrNotExist):
 		return "", nil
 	case errors.Is(err, syscall.ENOTEMPTY):
-		return paths.Lib + ", which contains files that iwx did not create", nil
+		return describeRest(paths.Lib)
 	}
 	return "", err
+}
+
+// describeRest names a directory that stays, and what is in it.
+func describeRest(dir string) (string, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return "", err
+	}
+	var names []string
+	for _, entry := range entries {
+		names = append(names, entry.Name())
+	}
+	return dir + ", which still contains " + human.JoinAtMost(names, 8), nil
+}
+
+// removeTakeoverFiles removes the former states that promotions have saved, and what else takeovers leave behind.
+func removeTakeoverFiles(paths host.Paths) error {
+	for _, pattern := range []string{"node-????????T??????Z.db*", "switch.backup", "crontabs.copied"} {
+		files, _ := filepath.Glob(filepath.Join(paths.Lib, pattern)) // The patterns are valid.
+		for _, file := range files {
+			if err := atomicfile.Remove(file); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // sweepMember removes what a server has in any role.
@@ -181,5 +208,5 @@ func sweepMember(paths host.Paths) error {
 		firewall.DeleteTables(context.Background())
 	}
 	return errors.Join(sftp.RemoveKeys(paths.Root), vhost.Forget(paths.Root), os.RemoveAll(paths.Replaced), os.RemoveAll(paths.Execs),
-		atomicfile.Remove(paths.MailNodes))
+		atomicfile.Remove(paths.MailNodes), removeTakeoverFiles(paths))
 }
