@@ -12,6 +12,7 @@ import (
 	"iwx/lib/cluster/standby/mailcopy"
 	"iwx/lib/database/replication"
 	"iwx/lib/ops/takeover"
+	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
@@ -23,24 +24,36 @@ const recheckEvery = 5 * time.Second
 
 // lastCheck is when the standby last checked its replica and what it lacks.
 type lastCheck struct {
-	done  uint64               // the position of the queue at its start
-	since func() time.Duration // its end
-	took  time.Duration
+	done     uint64               // the position of the queue at its start
+	database string               // the cluster's database server at its start
+	since    func() time.Duration // its end
+	took     time.Duration
 }
 
 // checkStandby checks the replica and what this standby lacks, and puts the results into status. The caller holds the
 // lock of the mirror.
 func (c *Copier) checkStandby(ctx context.Context, spec *standby.Spec, recipient string, thorough bool, status *cluster.MirrorStatus) {
-	done, took := c.Replayer.Status().Done, wait.Stopwatch()
+	done, database, took := c.Replayer.Status().Done, c.databaseServer(), wait.Stopwatch()
 	_ = daemon.Round(ctx, c.Log, "cannot check the database replica", func(ctx context.Context) error { return c.keepReplica(ctx, spec, status) })
 	_ = daemon.Round(ctx, c.Log, "cannot check what this standby lacks", func(ctx context.Context) error {
 		return c.surveyStandby(ctx, spec, recipient, thorough, status)
 	})
-	c.checked = lastCheck{done, wait.Stopwatch(), took()}
+	c.checked = lastCheck{done, database, wait.Stopwatch(), took()}
+}
+
+// databaseServer returns what this node's profile says about the cluster's database server, or "" if there is none.
+func (c *Copier) databaseServer() string {
+	for _, item := range c.Keeper.Desired() {
+		if item.Kind == siteitem.KindLocalhost {
+			return string(item.Spec)
+		}
+	}
+	return ""
 }
 
 // recheckStandby repeats checkStandby between the runs of the mirror while there is a problem, so that the status clears
-// soon after the repair. It waits for a running entry, which may be installing what is missing.
+// soon after the repair, and when the cluster has got another database server, which may need a replica. It waits for a
+// running entry, which may be installing what is missing.
 func (c *Copier) recheckStandby(ctx context.Context, spec *standby.Spec, recipient string) {
 	last, queue := c.mirrored.Load(), c.Replayer.Status()
 	if last == nil || c.checked.since == nil || queue.Running != 0 {
@@ -51,7 +64,10 @@ func (c *Copier) recheckStandby(ctx context.Context, spec *standby.Spec, recipie
 	if broken || slices.ContainsFunc(last.Lacks, func(l cluster.Lack) bool { return l.Vital }) {
 		rest = min(rest, 2*recheckEvery) // iwx-node edit --standby --wait gives up on a problem that lasts.
 	}
-	if since := c.checked.since(); since < recheckEvery || since < rest && !moved || !broken && len(last.Lacks) == 0 {
+	since := c.checked.since()
+	mayBeRepaired := (broken || len(last.Lacks) > 0) && (moved || since >= rest)
+	isDue := mayBeRepaired || c.databaseServer() != c.checked.database
+	if since < recheckEvery || !isDue {
 		return
 	}
 	lock, err := standby.Lock(spec.Directory)
