@@ -126,7 +126,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 		m.periodic("DS records", always, daemon.About(time.Hour), askParents, "cannot look up DS records"),
 		duty("site cleanup", m.renewer.Tidy),
 		m.periodic("homes", m.hasSites, daemon.About(time.Hour).OnError(time.Minute), closeHomes, "cannot restrict the users' directories"),
-		m.periodic("SQLite", m.hasSites, daemon.About(time.Hour), findWAL, "cannot search the sites for SQLite databases"),
+		m.periodic("SQLite", m.hasApplications, daemon.About(time.Hour), findWAL, "cannot search the sites for SQLite databases"),
 		m.periodic("SSH keys", always, daemon.About(24*time.Hour).OnError(time.Hour), findKeys, "cannot search the homes for SSH keys"),
 		m.periodic("traffic", always, daemon.About(trafficEvery), m.traffic.Count, "cannot count site requests"),
 		duty("disk usage", (&disk.Meter{Server: s, Log: log, Promoting: handover.Promoting}).Run),

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/relay"
 	"iwx/lib/mail/mailitem"
+	"iwx/lib/ops/sites/sitehost"
 	"iwx/lib/site/ownphp"
 	"iwx/lib/site/running"
 	"iwx/lib/site/siteitem"
@@ -51,6 +52,11 @@ func (m *managerDaemon) exportsShares() bool {
 
 // hasOwnShares reports whether the manager exports shares for the administrator's own applications.
 func (m *managerDaemon) hasOwnShares() bool { return m.HasSystemd() && ownphp.Needed(m.LatestConfig()) }
+
+// hasApplications reports whether there are sites, or the nodes can run the administrator's own applications.
+func (m *managerDaemon) hasApplications() bool {
+	return m.hasSites() || m.hasNodes() && len(sitehost.OwnShares(m.LatestConfig().Storage)) > 0
+}
 
 func (m *managerDaemon) hasNodes() bool {
 	known := m.profiles.Last()

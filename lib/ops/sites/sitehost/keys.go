@@ -25,7 +25,7 @@ func FindIgnoredKeys(ctx context.Context, server *local.Server) error {
 }
 
 // withIgnoredKeys returns the notes for the chosen sites, one for each user.
-func withIgnoredKeys(ctx context.Context, server *local.Server, chosen func(*site.Site) bool) ([]condition.Condition, error) {
+func withIgnoredKeys(ctx context.Context, server *local.Server, chosen func(item string) bool) ([]condition.Condition, error) {
 	rows, err := server.Store.Sites(ctx)
 	if err != nil {
 		return nil, err
@@ -33,7 +33,7 @@ func withIgnoredKeys(ctx context.Context, server *local.Server, chosen func(*sit
 	return input.Wait(ctx, func() (list []condition.Condition, _ error) { // The share can hang.
 		searched := map[string]bool{}
 		for _, s := range state.PresentSites(rows) {
-			if searched[s.User] || !chosen(s) {
+			if searched[s.User] || !chosen(s.Domain) {
 				continue
 			}
 			searched[s.User] = true

@@ -6,19 +6,18 @@ import (
 
 	"iwx/lib/condition"
 	"iwx/lib/local"
-	"iwx/lib/site"
 )
 
 // Searching the files of all sites takes too long for the status, so the manager's daemon does that now and then. The
 // status only looks again at the sites that it has found, so that a repair shows at once.
 
-// search returns what it finds in the chosen sites. The item of each condition is a site's domain.
-type search func(ctx context.Context, server *local.Server, chosen func(*site.Site) bool) ([]condition.Condition, error)
+// search returns what it finds for the chosen items of conditions. Each is a site's domain, or a directory on a share.
+type search func(ctx context.Context, server *local.Server, chosen func(item string) bool) ([]condition.Condition, error)
 
 // searchAll sets the results for all sites on the board. It is not a watcher, because the board would take a search of
 // many sites for one that hangs.
 func searchAll(ctx context.Context, server *local.Server, name string, find search) error {
-	found, err := find(ctx, server, func(*site.Site) bool { return true })
+	found, err := find(ctx, server, func(string) bool { return true })
 	if err != nil {
 		return err
 	}
@@ -38,16 +37,16 @@ func SearchAgain(ctx context.Context, server *local.Server, list []condition.Con
 
 func replaceFindings(ctx context.Context, server *local.Server, list []condition.Condition, state string, find search) ([]condition.Condition, error) {
 	isFinding := condition.Pattern{Kind: condition.KindSites, States: []string{state}}.Matches
-	domains := map[string]bool{}
+	items := map[string]bool{}
 	for _, c := range list {
 		if isFinding(c) {
-			domains[c.Item] = true
+			items[c.Item] = true
 		}
 	}
-	if len(domains) == 0 {
+	if len(items) == 0 {
 		return list, nil
 	}
-	present, err := find(ctx, server, func(s *site.Site) bool { return domains[s.Domain] })
+	present, err := find(ctx, server, func(item string) bool { return items[item] })
 	if err != nil {
 		return list, err
 	}
