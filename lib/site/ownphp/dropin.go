@@ -74,7 +74,7 @@ func readSettings(file string) (map[string][]string, error) {
 
 // startCommand returns the unit's ExecStart. It fails if putting the filter before that could do harm.
 func (u Unit) startCommand() (string, error) {
-	if atomicfile.Exists(filepath.Join("/", u.root, "sys/fs/selinux/enforce")) {
+	if atomicfile.Exists(filepath.Join("/", u.root, "sys/fs/selinux/class/process")) { // It appears with a policy.
 		return "", errors.New("SELinux would no longer confine it")
 	}
 	main, dropIns := u.files()

@@ -154,7 +154,7 @@ func TestUnitsThatAreLeftAlone(t *testing.T) {
 		{override, "[Service]\nExecStart=\nExecStart=/opt/php-fpm\n"},
 		{override, "[Service]\nSystemCallFilter = @system-service\n"},
 		{"etc/systemd/system/" + php, "[Service]\nExecStart=@/usr/sbin/php-fpm8.4 php\n"},
-		{"sys/fs/selinux/enforce", "1"},
+		{"sys/fs/selinux/class/process/index", "2"},
 	} {
 		m := newManager(t)
 		m.expectConditions("local only: systemctl restart php8.4-fpm")
