@@ -16,7 +16,9 @@ func (here *Host) addCrontabs(files []statebackup.File, work string) ([]statebac
 		here.Warnf("the backup does not include the users' crontabs: %s", fault.Message(err))
 		return files, nil
 	}
-	if len(set.Crontabs) == 0 {
+
+	// An empty set tells the next manager that the last crontab has been removed since the standby's copy.
+	if len(set.Crontabs) == 0 && !crontabs.WereCopied(here.Server) {
 		return files, nil
 	}
 	path := filepath.Join(work, crontabs.FileName)

@@ -20,7 +20,7 @@ func (u *unpacked) placeCrontabs(here *setup.Host) error {
 		copied, err := crontabs.ReadSet(filepath.Join(mirrorDir(here.Server), crontabs.FileName))
 		if err != nil {
 			here.Warnf("the users' crontabs are those of the backup: %s", fault.Message(err))
-		} else if copied.Taken.After(u.Manifest.Created) {
+		} else if copied.Taken.After(set.Taken) { // The backup's own time would also count if it could not read them.
 			set = copied
 		}
 	}

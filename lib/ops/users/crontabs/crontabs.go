@@ -141,6 +141,9 @@ func find(list []Crontab, user string) *Crontab {
 // versions have not copied them, so the successor of such a manager does not run them.
 func copiedFile(server *local.Server) string { return filepath.Join(server.Lib, "crontabs.copied") }
 
+// WereCopied reports whether this manager's crontabs have ever been in a backup or on another server.
+func WereCopied(server *local.Server) bool { return atomicfile.Exists(copiedFile(server)) }
+
 func noteCopied(ctx context.Context, server *local.Server) error {
 	path := copiedFile(server)
 	if atomicfile.Exists(path) {
@@ -177,7 +180,7 @@ func Hold(ctx context.Context, server *local.Server) error {
 
 // Retire stops the crontabs of a replaced manager for good, unless its successor cannot have them. Repeating it is safe.
 func Retire(ctx context.Context, server *local.Server) error {
-	if atomicfile.IsMissing(copiedFile(server)) {
+	if !WereCopied(server) {
 		return nil
 	}
 	if err := Hold(ctx, server); err != nil {
