@@ -59,6 +59,20 @@ func (p *promotion) resumeViews() error {
 	return nil
 }
 
+// openUnfinished lets everybody pass through a share's copy if its first run has not ended, which leaves it root's alone.
+// Any other mode is the administrator's, and may be all that protects the files inside.
+func openUnfinished(files string) error {
+	info, err := os.Stat(files)
+	if err != nil {
+		return err
+	}
+	uid, _ := atomicfile.Owner(info)
+	if uid != os.Geteuid() || info.Mode().Perm() != 0o700 {
+		return nil
+	}
+	return atomicfile.Permit(files, 0o111)
+}
+
 // replaceShares does the work of mount.
 func (p *promotion) replaceShares(shares []string) error {
 	if p.Config.Storage.Server == "" {
@@ -77,8 +91,8 @@ func (p *promotion) replaceShares(shares []string) error {
 		if err := os.MkdirAll(files, 0o755); err != nil { // it is missing if the mirror never ran; else its mode stays
 			return err
 		}
-		if share != mailserver.Mailboxes { // a mirror whose first run did not end is root's alone
-			if err := atomicfile.Permit(files, 0o111); err != nil {
+		if share != mailserver.Mailboxes {
+			if err := openUnfinished(files); err != nil {
 				return err
 			}
 		}
