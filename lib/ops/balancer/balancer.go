@@ -142,17 +142,23 @@ func (b *balancer) emptyIfReplaced(ctx context.Context, err error) error {
 		return err
 	}
 	for name, engine := range UsableEngines(ctx, b.Server) {
-		table, engineErr := engine.Observe(ctx)
-		if engineErr == nil {
-			engineErr = engine.Apply(ctx, lb.Diff(lb.Table{}, table))
-		}
+		removed, engineErr := Empty(ctx, engine)
 		if engineErr != nil {
 			err = fault.WithCode(fmt.Errorf("%s; engine %s is still balancing: %w", successor, name, engineErr), fault.Failed)
 			continue
 		}
-		b.log.Info("engine cleared: this manager was replaced", "engine", name, "services", len(table))
+		b.log.Info("engine cleared: this manager was replaced", "engine", name, "services", removed)
 	}
 	return err
+}
+
+// Empty removes all of iwx's virtual services from an engine, and returns how many there were. Repeating it is safe.
+func Empty(ctx context.Context, engine lb.Engine) (removed int, err error) {
+	table, err := engine.Observe(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return len(table), engine.Apply(ctx, lb.Diff(lb.Table{}, table))
 }
 
 // CheckStopped returns an error while an engine still has virtual services on ports other than except, or does not

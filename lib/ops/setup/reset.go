@@ -177,6 +177,11 @@ func (here *Host) reset(notify bool, mariaDB *feature.MariaDBReturn) error {
 	if err != nil {
 		return fault.Hint(err, "fix the cause and run it again: iwx-cluster-setup reset")
 	}
+	ofBalancing, err := here.endBalancing()
+	if err != nil {
+		return fault.Hint(err, "fix the cause and run it again: iwx-cluster-setup reset")
+	}
+	left = append(left, ofBalancing...)
 	if mariaDB != nil {
 		inMariaDB, err := mariaDB.Run(here.Ctx)
 		if err != nil {

@@ -23,7 +23,7 @@ func (v *addVerb) followDelivery(c *cli.Context, b *balancing, policies []lb.Pol
 		p := &policies[i]
 		existing := b.Setup.Policy(p.Key())
 		isOnManager := existing == nil || slices.Equal(existing.Only, []string{lb.ManagerID})
-		if d.ToManager && delivery.OpensMailboxes(*p) && p.OneServer && v.Only == nil && isOnManager {
+		if len(d.ToManager) > 0 && delivery.OpensMailboxes(*p) && p.OneServer && v.Only == nil && isOnManager {
 			p.Only = []string{lb.ManagerID}
 		}
 		if existing == nil {

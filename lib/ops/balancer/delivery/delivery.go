@@ -26,7 +26,7 @@ const lmtpPort = 24
 
 // Delivery is how the manager's Postfix passes mail to Dovecot.
 type Delivery struct {
-	ToManager bool // some mail goes to the quorum IP
+	ToManager []string // describes the settings that send mail to the quorum IP
 
 	stray   []route // those whose Dovecot depends on the server, or stays behind in a takeover
 	quorum  netip.Addr
@@ -58,7 +58,7 @@ func Read(ctx context.Context, server *local.Server, setup *lb.Setup) (Delivery,
 		switch {
 		case strings.Contains(r.value, "private/iwx-"): // iwx-mail has only domains that send.
 		case address == d.quorum:
-			d.ToManager = true
+			d.ToManager = append(d.ToManager, r.String())
 		case slices.Contains(names, r.host), address.IsLoopback(), address.IsValid() && slices.Contains(addresses, address):
 			d.stray = append(d.stray, r)
 		}
@@ -90,12 +90,11 @@ func (d Delivery) CheckPostfix(policies []lb.Policy) error {
 	hints := []string{fmt.Sprintf("have Dovecot accept LMTP at port %d, from the cluster only; see MAIL in iwx-balancing(7)", lmtpPort)}
 	var found, wanted []string
 	for _, r := range d.stray {
+		found = append(found, r.String())
 		if r.table != "" {
-			found = append(found, r.value+" in "+r.setting)
 			hints = append(hints, fmt.Sprintf("then replace %s with %s in %s, and push it", r.value, lmtp, r.table))
 			continue
 		}
-		found = append(found, r.setting+" = "+r.value)
 		setting := strings.Replace(r.setting, "mailbox_command", "mailbox_transport", 1)
 		wanted = append(wanted, fmt.Sprintf("'%s=%s'", setting, lmtp))
 	}
@@ -110,7 +109,7 @@ func (d Delivery) CheckPostfix(policies []lb.Policy) error {
 // CheckClients fails if mail is delivered on the manager, and one of the policies sends mail clients elsewhere. verb is that
 // of iwx-lb in the hint.
 func (d Delivery) CheckClients(policies []lb.Policy, verb string) error {
-	if !d.ToManager {
+	if len(d.ToManager) == 0 {
 		return nil
 	}
 	for _, p := range policies {

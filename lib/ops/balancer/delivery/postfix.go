@@ -109,6 +109,14 @@ func lmtpHost(nexthop string) string {
 	return host
 }
 
+// String returns the route as the administrator has written it.
+func (r route) String() string {
+	if r.table != "" {
+		return r.value + " in " + r.setting
+	}
+	return r.setting + " = " + r.value
+}
+
 // address returns the address of the route's host, which is invalid for a name.
 func (r route) address() netip.Addr {
 	address, _ := netip.ParseAddr(r.host)
