@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"sync"
@@ -26,6 +27,7 @@ import (
 
 	"iwx/lib/converge/storage"
 	"iwx/lib/site/unit"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/systemd"
 )
@@ -35,6 +37,17 @@ const Socket = "/run/iwx-locks/socket"
 
 // ReadOnlyRecord returns the path of a symlink to a user's first file on which PHP took LOCK_EX without write access.
 func ReadOnlyRecord(uid uint32) string { return fmt.Sprint("/run/iwx-locks/read-only-", uid) }
+
+// Mark returns the path of a file that the owner of a filter may create, beside the service's socket. The service removes
+// it if it starts without the earlier filters, as after a stop.
+func Mark(socket, owner string) string { return filepath.Join(filepath.Dir(socket), "filter-"+owner) }
+
+func removeMarks(socket string) {
+	marks, _ := filepath.Glob(Mark(socket, "*")) // The pattern is valid.
+	for _, mark := range marks {
+		_ = os.Remove(mark) // The locks of new filters matter more than the report of a lost one.
+	}
+}
 
 // Needed reports whether the programs of a site in this directory need the filter.
 func Needed(dir string) bool { return storage.Exported(dir) || storage.Delegated(dir) }
@@ -87,6 +100,10 @@ func store(socket string, listener int) error {
 // Serve answers the calls of the filters that arrive at a socket, until ctx ends. systemd keeps a copy of each filter
 // and passes them to the next process, so calls wait during a restart; see sd_listen_fds(3).
 func Serve(ctx context.Context, socket string, getenv func(string) string, ready func()) error {
+	inherited, _ := strconv.Atoi(getenv("LISTEN_FDS"))
+	if inherited == 0 && atomicfile.IsMissing(socket) { // With a socket, another process is the service.
+		removeMarks(socket)
+	}
 	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket})
 	if err != nil {
 		return err
@@ -108,7 +125,6 @@ func Serve(ctx context.Context, socket string, getenv func(string) string, ready
 			}
 		})
 	}
-	inherited, _ := strconv.Atoi(getenv("LISTEN_FDS"))
 	for i := range inherited {
 		serve(3 + i)
 	}

@@ -17,20 +17,9 @@ import (
 // recordDir has a record for each unit that was started behind the filter. The packages' scripts know it too.
 const recordDir = "/run/iwx-filtered"
 
-// record identifies a run of a unit, and the service for locks that it relies on.
+// record identifies a run of a unit.
 type record struct {
 	Invocation string `json:"invocation"` // see INVOCATION_ID in systemd.exec(5)
-	Service    uint64 `json:"service"`    // see serviceIdentity
-}
-
-// serviceIdentity returns the inode of the runtime directory of the service for locks, or 0 if there is none. systemd
-// keeps that directory exactly as long as the filters: through restarts and crashes, but not after a stop.
-func serviceIdentity(root string) uint64 {
-	var stat syscall.Stat_t
-	if syscall.Stat(filepath.Join("/", root, filepath.Dir(locks.Socket)), &stat) != nil {
-		return 0
-	}
-	return stat.Ino
 }
 
 // Exec replaces this process with a unit's command, behind the filter. If that is impossible, it writes the reason to
@@ -38,12 +27,17 @@ func serviceIdentity(root string) uint64 {
 func Exec(root, unit string, argv []string, log io.Writer) error {
 	signal.Ignore(syscall.SIGPIPE) // That is how systemd starts a service.
 
+	socket := filepath.Join("/", root, locks.Socket)
+
 	// The filter cannot be removed, but it ends with its thread.
 	err := sandbox.OnOwnThread(func() error {
-		if err := locks.Intercept(filepath.Join("/", root, locks.Socket)); err != nil {
+		if err := locks.Intercept(socket); err != nil {
 			return err
 		}
-		data, err := json.Marshal(record{Invocation: os.Getenv("INVOCATION_ID"), Service: serviceIdentity(root)})
+		if err := os.WriteFile(locks.Mark(socket, unit), nil, 0o600); err != nil {
+			return err
+		}
+		data, err := json.Marshal(record{Invocation: os.Getenv("INVOCATION_ID")})
 		if err != nil {
 			return err
 		}
@@ -82,7 +76,8 @@ func (u Unit) state() state {
 	if err != nil || started.Invocation != invocation {
 		return unfiltered
 	}
-	if started.Service != serviceIdentity(u.root) {
+	socket := filepath.Join("/", u.root, locks.Socket)
+	if atomicfile.IsMissing(socket) || atomicfile.IsMissing(locks.Mark(socket, u.service())) {
 		return orphaned
 	}
 	return filtered

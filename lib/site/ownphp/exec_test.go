@@ -37,14 +37,9 @@ func TestExec(t *testing.T) {
 		}
 	}
 
-	socket := filepath.Join(m.root, locks.Socket)
-	m.must(os.Remove(socket))
+	m.must(os.Remove(filepath.Join(m.root, locks.Socket)))
 	run("no such file or directory\nexit code 0\n", unfiltered)
 
-	started := make(chan error, 2)
-	go func() {
-		started <- locks.Serve(t.Context(), socket, func(string) string { return "" }, func() { started <- nil })
-	}()
-	m.must(<-started)
+	m.serveLocks()
 	run("exit code 1\n", filtered)
 }

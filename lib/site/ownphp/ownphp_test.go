@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"iwx/lib/site/locks"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 )
@@ -80,7 +81,17 @@ func (m *manager) start(unit, invocation string) {
 
 func (m *manager) startFiltered(unit, invocation string) {
 	m.start(unit, invocation)
-	m.write(filepath.Join(recordDir, unit), fmt.Sprintf(`{"invocation":%q,"service":%d}`, invocation, serviceIdentity(m.root)))
+	m.write(filepath.Join(recordDir, unit), fmt.Sprintf(`{"invocation":%q}`, invocation))
+	m.write(locks.Mark(locks.Socket, unit), "")
+}
+
+// serveLocks starts the service for locks.
+func (m *manager) serveLocks() {
+	socket, started := filepath.Join(m.root, locks.Socket), make(chan error, 2)
+	go func() {
+		started <- locks.Serve(m.Context(), socket, func(string) string { return "" }, func() { started <- nil })
+	}()
+	m.must(<-started)
 }
 
 // expectCalls checks the calls of systemctl since the last check.
@@ -121,9 +132,11 @@ func TestWatcherReportsAndRestartsNothing(t *testing.T) {
 	m.start("apache2.service", "third")
 	m.expectConditions("local only: systemctl restart apache2")
 
-	// The service for locks is stopped, and started again.
-	m.must(os.Rename(filepath.Join(m.root, "run/iwx-locks"), filepath.Join(m.root, "run/former")))
-	m.write("run/iwx-locks/socket", "")
+	// The service for locks is masked and stopped, which leaves its directory. Then it starts again, without filters.
+	socket := filepath.Join(m.root, locks.Socket)
+	m.must(os.Remove(socket))
+	m.expectConditions("failing: systemctl restart php8.4-fpm apache2")
+	m.serveLocks()
 	m.expectConditions("failing: systemctl restart php8.4-fpm apache2")
 	m.expectCalls("daemon-reload --\n")
 }
