@@ -9,13 +9,16 @@ import (
 // TestAddressesInExamples checks that the manual uses the tutorial's addresses only in the roles that they have there.
 // Above all, a recipe that names the first manager's own address stops working after a takeover.
 func TestAddressesInExamples(t *testing.T) {
+	// A firewall's list of all servers is right whichever of them is the manager.
+	const inFirewall = `ip saddr \{[^}]* ADDRESS`
+
 	// Each role has the words that introduce it in the tutorial's list, and the places in which its address is
 	// right. ADDRESS stands for the address. Where such a place is marked as exclusive, no other address is right.
 	roles := []struct{ words, exclusive, allowed string }{
-		{".Li manager", ``, `listen ADDRESS:80`},
-		{".Li web1", `add web1 --ssh root@ADDRESS|"node":"web1".*"address":"ADDRESS`, ``},
-		{".Li web2", `add web2 --ssh root@ADDRESS`, `\.Li root@ADDRESS`},
-		{"unused: the quorum IP", `quorum[- ](ip|IP) ADDRESS|ADDRESS:248[02]|ssh root@ADDRESS iwx-|lmtp:inet:\[ADDRESS`, `session_server=ADDRESS|^bind ADDRESS`},
+		{".Li manager", ``, `listen ADDRESS:80|` + inFirewall},
+		{".Li web1", `add web1 --ssh root@ADDRESS|"node":"web1".*"address":"ADDRESS`, inFirewall},
+		{".Li web2", `add web2 --ssh root@ADDRESS`, `\.Li root@ADDRESS|` + inFirewall},
+		{"unused: the quorum IP", `quorum[- ](ip|IP) ADDRESS|ADDRESS:248[02]|ssh root@ADDRESS iwx-|lmtp:inet:\[ADDRESS`, `session_server=ADDRESS|^bind ADDRESS|` + inFirewall},
 		{"unused: the virtual IP", `virtual IP ADDRESS|--resolve \S+:ADDRESS|^https? +ADDRESS`, `vip add ADDRESS$|http://ADDRESS/`},
 	}
 	const anyAddress = `192\.0\.2\.\d+`

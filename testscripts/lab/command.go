@@ -77,7 +77,7 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	record-readings SERVER FILE [VERB...]  write what all reading verbs say there to a file; these verbs may fail,
 //	                        see testscripts/property/readings
 //	compare-readings SERVER FILE  print how they differ from that now, except for the permitted differences
-//	follow PAGE SECTION...  run the commands of a manual page, see page.go
+//	follow [FLAG...] PAGE SECTION...  run the commands of a manual page, see page.go
 //	tests SERVER PACKAGE [VARIABLE=VALUE...]
 //	                        run a package's tests there, also those with the tag lab
 //

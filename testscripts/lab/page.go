@@ -1,6 +1,7 @@
 package main
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -19,17 +20,32 @@ type typed struct {
 	text   string
 }
 
+// swapped returns the commands with the names of the manager and web1 exchanged.
+func (c typed) swapped() typed {
+	names := regexp.MustCompile(`\b(manager|web1)\b`)
+	other := func(name string) string { return map[string]string{"manager": "web1", "web1": "manager"}[name] }
+	return typed{names.ReplaceAllStringFunc(c.server, other), names.ReplaceAllStringFunc(c.text, other)}
+}
+
 // shell runs a command in the last working directory on the server, and stops at the first program
 // that fails.
 const shell = "set -o pipefail -e; cd \"$(cat /run/typed 2>/dev/null || echo ~)\"; trap 'pwd >/run/typed' EXIT\n"
 
-// follow runs the commands in some sections of a manual page, or in items of its lists, as a reader would
+// follow runs the commands in some sections or subsections of a manual page, or in items of its lists, as a reader would
 // type them. The prompt has the name of the server, "manager# "; "all# " stands for the manager and the
 // nodes web1 and web2. The output that the page shows is skipped. In the commands, adapt replaces the examples.
 // The standard output is what the reader sees: each command, and all that it prints.
+//
+// With -swap, the manager and web1 exchange their names, as a reader has to after a takeover. With -confirm, the commands
+// run in a terminal, where the reader answers each question with yes.
 func (s *session) follow(ts *testscript.TestScript, neg bool, args []string) {
 	never(ts, neg)
-	usage(ts, len(args) > 1, "follow PAGE SECTION...")
+	flags := flag.NewFlagSet("follow", flag.ContinueOnError)
+	swap := flags.Bool("swap", false, "exchange the names manager and web1")
+	confirm := flags.Bool("confirm", false, "answer questions with yes")
+	ts.Check(flags.Parse(args))
+	args = flags.Args()
+	usage(ts, len(args) > 1, "follow [-swap] [-confirm] PAGE SECTION...")
 	page, err := os.ReadFile(filepath.Join("man", args[0]))
 	ts.Check(err)
 	for _, section := range args[1:] {
@@ -39,15 +55,22 @@ func (s *session) follow(ts *testscript.TestScript, neg bool, args []string) {
 			if c.server == "" { // The prompt "$" is outside the cluster.
 				continue
 			}
+			if *swap {
+				c = c.swapped()
+			}
 			c.text = strings.ReplaceAll(c.text, "192.0.2."+virtual, ts.Getenv("VIP"))
 			servers := []string{c.server}
 			if c.server == "all" {
 				servers = []string{"manager", "web1", "web2"}
 			}
 			fmt.Fprintf(ts.Stdout(), "%s# %s", c.server, c.text)
+			enter := s.enter
+			if *confirm {
+				enter = s.enterAndConfirm
+			}
 			var output sync.Map
 			err := s.lab.each(servers, func(v *Server) error {
-				out, err := s.enter(v, c.text)
+				out, err := enter(v, c.text)
 				output.Store(v.name, out)
 				return err
 			})
@@ -73,6 +96,12 @@ func (s *session) enter(v *Server, text string) ([]byte, error) {
 	return out, v.Reboot(s.ctx)
 }
 
+// enterAndConfirm runs commands in a terminal on a server, with a yes typed ahead for each of their lines.
+func (s *session) enterAndConfirm(v *Server, text string) ([]byte, error) {
+	answers := strings.Repeat("y\n", strings.Count(text, "\n"))
+	return v.Do(s.ctx, []byte(answers), "env", "SHELL=/bin/bash", "script", "--quiet", "--return", "--command", shell+adapt(text), "/dev/null")
+}
+
 // adapt replaces the example networks 192.0.2.0/24 and 10.0.0.0/24 by the lab's, and the word PASSWORD by a
 // password.
 func adapt(text string) string {
@@ -80,10 +109,14 @@ func adapt(text string) string {
 	return regexp.MustCompile(`\bPASSWORD\b`).ReplaceAllString(text, examplePassword)
 }
 
-// commands returns the commands in a section of a page in mdoc(7), or in an item of a list. Commands for
+// commands returns the commands in a section or subsection of a page in mdoc(7), or in an item of a list. Commands for
 // one server without text between them are combined.
 func commands(page, section string) (list []typed, err error) {
 	_, text, ok := strings.Cut(page, "\n.Sh "+section+"\n")
+	if !ok {
+		_, text, ok = strings.Cut(page, "\n.Ss "+section+"\n")
+		text, _, _ = strings.Cut(text, "\n.Ss ")
+	}
 	if !ok {
 		_, text, ok = strings.Cut(page, "\n.It "+section+"\n")
 		text, _, _ = strings.Cut(text, "\n.It ")

@@ -39,6 +39,10 @@ db# false
 	if want := []typed{{"web1", "true\n"}}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("in an item: got %q, %v", got, err)
 	}
+	got, err = commands("\n.Ss one\n.Bd -literal\nweb1# true\n.Ed\n.Ss two\n.Bd -literal\nweb1# false\n.Ed\n", "one")
+	if want := []typed{{"web1", "true\n"}}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("in a subsection: got %q, %v", got, err)
+	}
 	if got, err := commands(".Sh ONE\n", "TWO"); err == nil {
 		t.Errorf("without the section: %q", got)
 	}
@@ -54,6 +58,13 @@ func TestOutputIsNeverRun(t *testing.T) {
 		if want := []typed{{"manager", command + command}}; err != nil || !slices.Equal(got, want) {
 			t.Errorf("got %q, %v; want %q", got, err, want)
 		}
+	}
+}
+
+func TestSwapped(t *testing.T) {
+	got := typed{"manager", "iwx-node delete web1; grep is_manager web10"}.swapped()
+	if want := (typed{"web1", "iwx-node delete manager; grep is_manager web10"}); got != want {
+		t.Errorf("got %q", got)
 	}
 }
 
@@ -75,6 +86,8 @@ func TestPages(t *testing.T) {
 		"iwx-existing.7": {
 			"SHARES AND USERS", "PACKAGES", "THE DATABASE", "CERTIFICATES", "MAIL", "CRON JOBS", "THE CONFIGURATION",
 			"THE NODES", "LOAD BALANCING", "MONITORING", "ADDING A CUSTOMER", "REPLACING A NODE", "SWITCHOVER",
+			"LEAVING", "The cluster", "Delivery", "Root's jobs", "Secrets and configuration", "Balancing web and mail",
+			"A new customer", "Before leaving",
 		},
 		"iwx-install.7": {"UPGRADING FROM DEBIAN 12 TO 13"},
 	} {
@@ -124,6 +137,25 @@ func TestExistingIsShort(t *testing.T) {
 	text, _, _ := strings.Cut(string(page), "\n.Sh MONITORING\n")
 	if count := len(manual.Examples(text)); count != 15 {
 		t.Errorf("%d commands", count)
+	}
+}
+
+// TestSecondServerIsShort keeps the guide's promise for nginx and virtual mailboxes: fourteen commands, and four for certbot.
+func TestSecondServerIsShort(t *testing.T) {
+	page, err := os.ReadFile("../../man/iwx-existing.7")
+	if err != nil {
+		t.Fatal(err)
+	}
+	count := func(from, to string) int {
+		_, text, _ := strings.Cut(string(page), "\n"+from+"\n")
+		text, _, _ = strings.Cut(text, "\n"+to+"\n")
+		return len(manual.Examples(text))
+	}
+	own := count(".Sh NGINX AND VIRTUAL MAILBOXES", ".Ss A new customer")
+	nodes := count(".Sh THE NODES", ".Sh LOAD BALANCING")
+	certbot := count(".Sh CERTIFICATES", ".Sh MAIL")
+	if own+nodes != 14 || certbot != 4 {
+		t.Errorf("%d commands, and %d for certbot", own+nodes, certbot)
 	}
 }
 
