@@ -89,7 +89,7 @@ const (
 	PathReload  = "/v1/reload"
 	PathBackup  = "/v1/backup/"      // and the name of the file
 	PathSite    = "/v1/certificate/" // and the digest of a site's certificate
-	PathSecrets = "/v1/secrets/"     // and the number of an entry, a hyphen, and that of its first item to send
+	PathSecrets = "/v1/secrets/"     // and a result of SecretsName or ContentsName
 	PathMail    = "/v1/mail"
 	PathGuard   = "/v1/mail/guard"
 	PathMirror  = "/v1/mirror"

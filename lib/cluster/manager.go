@@ -121,6 +121,9 @@ type Manager struct {
 	// ReadSecrets returns the secrets of an entry for a node, from one of its items on. nil: there are none.
 	ReadSecrets func(ctx context.Context, node *Registration, seq uint64, from int) (*Secrets, error)
 
+	// ReadContents returns the pushed files that have some digests. A node only knows those of its own entries.
+	ReadContents func(ctx context.Context, digests [][]byte) (*Secrets, error)
+
 	MailDirectory func(ctx context.Context) (*mail.Directory, error) // nil: there is no mail
 	Guard         *guard.Service                                     // answers the mail servers of the nodes; nil: there is none
 

@@ -77,6 +77,8 @@ type Status struct {
 
 	Users int `json:"users,omitempty"` // how many follow the manager there
 
+	Skips Skips `json:"skips,omitzero"`
+
 	Cache site.CacheCounts `json:"cache,omitzero"` // since its page cache started
 
 	Once bool `json:"once,omitempty"` // from iwx-queued --once: the node has no channel, and is silent until its next run
@@ -565,6 +567,12 @@ const (
 	RefusedFailed    = "failed"    // the manager failed to do it
 	Distrusted       = "distrust"  // the node refuses what the manager sent
 )
+
+// Skips is what a node has found out about the pushes that were skipped there.
+type Skips struct {
+	Checked uint64 `json:"checked,omitempty"` // the last one whose files it has looked for
+	Lacked  uint64 `json:"lacked,omitempty"`  // one whose files it still lacks, or 0
+}
 
 // SiteCertificate is a certificate of a site with its key. PEM is empty if no site has it any
 // more.

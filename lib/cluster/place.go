@@ -48,8 +48,7 @@ func OriginOf(command *queue.Command, ranOnManager bool) Origin {
 	if shareduser.IsOrder(command) {
 		return SiteOrder
 	}
-	push := command.Push()
-	if ranOnManager || push != nil && !push.IsUndo() {
+	if ranOnManager || command.IsPush() && !command.IsUndo() {
 		return FromManager
 	}
 	return ForNodes
@@ -87,8 +86,8 @@ func (r *Resume) covers(seq uint64, targets queue.Targets, origin Origin) bool {
 
 // Past has what decides which of the entries from before a node last joined it has to run.
 type Past struct {
-	Superseded   map[uint64]bool // the pushes of the baseline that a new node does not need
-	Outrun       map[uint64]bool // the changes of users that it applies together with the next one
+	Superseded   map[uint64]bool // the pushes of earlier releases, which a revision has adopted
+	Outrun       map[uint64]bool // the changes of users and of files that it applies together with the next one
 	Resume       Resume
 	Terms        Terms
 	RanOnManager map[uint64]bool

@@ -6,10 +6,11 @@ import "iwx/lib/sys/suite"
 // in Registration.Protocol, and goes by nothing else to decide what a node understands. Compare it with the protocol that
 // has introduced a feature. A comparison with Protocol would take the feature from nodes as soon as that is raised.
 const (
-	ProtocolRelay = 5 // of 0.2.3587: the relay, shared users, tracked secrets and the nodes' boards
+	ProtocolRelay     = 5 // of 0.2.3587: the relay, shared users, tracked secrets and the nodes' boards
+	ProtocolRevisions = 6 // pushes without content, as queue.Revision
 
-	ProtocolOldest = ProtocolRelay // the manager refuses nodes with an earlier one
-	Protocol       = ProtocolRelay // of this version
+	ProtocolOldest = ProtocolRelay     // the manager refuses nodes with an earlier one
+	Protocol       = ProtocolRevisions // of this version
 )
 
 // IsTooOld reports whether the node had a version that this manager refuses when it was last heard from. The states of the

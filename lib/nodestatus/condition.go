@@ -232,6 +232,10 @@ const (
 	undoHint   = "to restore the old files on all nodes: iwx-queue undo --yes %[1]d"
 )
 
+// PushHint has the ways out of a halt at a push that need no entry behind it to run first.
+const PushHint = "if a file is wrong, correct it on the manager and push it again\n" +
+	"if the node lacks something, such as a directory, a queued command would only wait: iwx-node exec -n {list} -- COMMAND"
+
 // QueueAtEntry is Queue with a hint that suits the entry at which the node has halted. Cancelling a push would leave its
 // files wherever they are installed already, such as on a node whose reload has failed.
 func QueueAtEntry(ctx context.Context, store *state.Store, n *cluster.Node) condition.Condition {
@@ -241,9 +245,13 @@ func QueueAtEntry(ctx context.Context, store *state.Store, n *cluster.Node) cond
 	}
 	seq := n.Status.Blocked.Seq
 	record, err := store.Record(ctx, seq)
-	if err == nil && record.IsUndoable() {
+	if err != nil || !record.IsPush() {
+		return c
+	}
+	if record.IsUndoable() {
 		c.Hint = strings.Replace(c.Hint, fmt.Sprintf(cancelHint, seq), fmt.Sprintf(undoHint, seq), 1)
 	}
+	c.Hint = PushHint + "\n" + c.Hint
 	return c
 }
 

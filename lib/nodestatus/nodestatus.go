@@ -166,7 +166,7 @@ func SetDesired(ctx context.Context, server *local.Server, nodes []cluster.Node)
 func SetBaselines(ctx context.Context, server *local.Server, nodes []cluster.Node) error {
 	var joining []*cluster.Node
 	for i := range nodes {
-		if n := &nodes[i]; n.Membership.InCluster() && n.Status.Done+1 < n.Start {
+		if n := &nodes[i]; n.Membership.InCluster() && n.Start > 1 && !n.Settled(n.Start) {
 			joining = append(joining, n)
 		}
 	}

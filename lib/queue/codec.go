@@ -57,6 +57,14 @@ func encode(fields []field) []byte {
 			if *v != nil {
 				add(*v)
 			}
+		case *[][]byte:
+			for _, part := range *v {
+				add(part)
+			}
+		case *[]uint64:
+			for _, number := range *v {
+				add(binary.AppendUvarint(nil, number))
+			}
 		case *Hash:
 			add(v[:])
 		case *[]TableChange:
@@ -126,6 +134,12 @@ func (f field) set(value []byte) (err error) {
 		*to = append(*to, string(value))
 	case *[]byte:
 		*to = slices.Clip(value)
+	case *[][]byte:
+		*to = append(*to, slices.Clip(value))
+	case *[]uint64:
+		var number uint64
+		err = field{value: &number}.set(value)
+		*to = append(*to, number)
 	case *Hash:
 		if copy(to[:], value) != len(to) {
 			err = errMalformed
@@ -166,23 +180,15 @@ func (c *Command) fields(umask, timeout, queuedAt *uint64) []field {
 }
 
 // Encode returns the body of a command: the bytes that are hashed, stored and
-// shipped. It fails when the result is over MaxBody; in a push, only the files are limited to that.
+// shipped. It fails when the result is over MaxBody.
 func (c *Command) Encode() ([]byte, error) {
 	body := c.encode()
-	if !c.fits(len(body)) {
+	if len(body) > MaxBody {
 		return nil, fault.Hint(
 			fault.New(fault.Usage, "the command and its standard input total %d bytes; the limit is %d", len(body), MaxBody),
 			"put the data on the shared storage and queue a command that reads it from there")
 	}
 	return body, nil
-}
-
-// fits reports whether an entry has room for the command, whose body has size bytes.
-func (c *Command) fits(size int) bool {
-	if size <= MaxBody {
-		return true
-	}
-	return len(c.Stdin) <= MaxBody && size <= MaxBody+extraForPush && c.Push() != nil
 }
 
 func (c *Command) encode() []byte {

@@ -112,6 +112,9 @@ func hasNUL(s string) bool { return strings.IndexByte(s, 0) >= 0 }
 // bytes that do not print escaped. A sensitive command shows only its program,
 // and a push appears as it was typed.
 func (c *Command) String() string {
+	if revision := c.RevisionSummary(); revision != nil {
+		return revision.Line
+	}
 	push := c.Push()
 	switch {
 	case c.Sensitive && push != nil:

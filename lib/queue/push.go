@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"bytes"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
@@ -14,7 +13,8 @@ import (
 	"iwx/lib/sys/lists"
 )
 
-// Push is a change of files that a node makes completely or not at all.
+// Push is the entry that releases up to 0.2.3587 queue for a push or an undo, with all files and their contents. Such
+// entries still replay, and a Revision adopts them.
 type Push struct {
 	Items     []Item // a directory comes before what it contains
 	Check     string // shell command; if it fails, the old files are restored
@@ -28,29 +28,13 @@ type Push struct {
 	// Corrects has the numbers of the failed pushes that this one replaces, in order. An undo reverts those too.
 	Corrects []uint64
 
-	// Flags has the words of those flags of iwx-queue push that the fields above do not show, such as --mode. They are
-	// for display and for push --all, and entries from earlier versions have none.
+	// Flags has the words of those flags of iwx-queue push that the fields above do not show, such as --mode. The
+	// entries of the first releases have none.
 	Flags []string
 
 	// Unchanged is true if the nodes already have these files from earlier pushes, so a node that lacks it lacks nothing.
 	Unchanged bool
 }
-
-// ItemKind is the type of an Item.
-type ItemKind string
-
-// The kinds of item.
-const (
-	ItemParent ItemKind = "parent" // a directory above what was pushed: created if it is missing, never changed
-	ItemDir    ItemKind = "dir"
-	ItemFile   ItemKind = "file"
-	ItemLink   ItemKind = "link"
-	ItemTree   ItemKind = "tree" // a directory below which everything that is not pushed is deleted
-	ItemGone   ItemKind = "gone" // a path that is deleted, with its contents
-)
-
-// IsDir reports whether an item of this kind is a directory.
-func (k ItemKind) IsDir() bool { return k == ItemParent || k == ItemDir || k == ItemTree }
 
 // Deletes reports whether the push removes files.
 func (p *Push) Deletes() bool {
@@ -69,21 +53,8 @@ const flagPrefix = "iwx_flag="
 // unchangedVariable is in the environment of a push that has Push.Unchanged set.
 const unchangedVariable = "iwx_unchanged=true"
 
-// secretKind stands in the arguments for ItemFile with Item.Secret. Versions that cannot fetch secrets reject it.
+// secretKind stands in the arguments for an ItemFile that is a secret, and has only its digest as the content.
 const secretKind = "secret"
-
-// Item is a file, a directory or a symbolic link of a Push.
-type Item struct {
-	Kind         ItemKind
-	Path         string // absolute
-	Mode         uint32 // as for chmod(2)
-	Owner, Group string // names, or numbers if they have none
-	UID, GID     uint32 // for nodes that do not know the names
-	Content      []byte // of a file; the target of a link
-
-	// Secret marks a file that is never shown. In an entry, its Content is only a keyed digest; see DigestKey.
-	Secret bool
-}
 
 // pushMarker is $0 of the shell script that releases up to 0.2.3387 queued for a push. It passes its arguments to
 // iwx-queue unpack.
@@ -108,27 +79,6 @@ func (p *Push) Args() (args []string, stdin []byte) {
 		args = append(args, kind, it.Path, fmt.Sprintf("%04o", it.Mode), it.Owner, fmt.Sprint(it.UID), it.Group, fmt.Sprint(it.GID), last)
 	}
 	return args, stdin
-}
-
-// Command returns the command line, the environment and the standard input of the entry for the push.
-func (p *Push) Command() (argv, env []string, stdin []byte) {
-	argv = []string{"iwx-queue", "unpack", "--exact=false", "--"} // Push expects four words before the arguments.
-	if p.IsUndo() {
-		argv = []string{"iwx-queue", "unpack", "--undo=" + p.Undoes.String(), "--"}
-	} else if p.Exact {
-		argv = []string{"iwx-queue", "unpack", "--exact", "--"}
-	}
-	if p.Corrects != nil {
-		env = []string{correctsPrefix + strings.ReplaceAll(fmt.Sprint(p.Corrects), " ", ",")}
-	}
-	for _, word := range p.Flags {
-		env = append(env, flagPrefix+word)
-	}
-	if p.Unchanged {
-		env = append(env, unchangedVariable)
-	}
-	args, stdin := p.Args()
-	return append(argv, args...), env, stdin
 }
 
 // ParsePush reads what Push.Args returned. The contents of the files are parts of stdin.
@@ -169,7 +119,7 @@ func ParsePush(args []string, stdin []byte) (*Push, error) {
 	return p, nil
 }
 
-// Push returns the change that the command makes, or nil if iwx-queue push or undo did not queue it.
+// Push returns the change that the command makes, or nil if it is not such an entry.
 func (c *Command) Push() *Push {
 	var args []string
 	switch {
@@ -219,20 +169,10 @@ func (r *Record) Push() *Push {
 	return command.Push()
 }
 
-// IsUndoable reports whether the record is a push that iwx-queue undo can revert.
-func (r *Record) IsUndoable() bool {
-	command, err := DecodeCommand(r.Body)
-	if err != nil || command.Sensitive {
-		return false
-	}
-	push := command.Push()
-	return push != nil && !push.IsUndo() && !push.IsSensitive()
-}
-
 // Corrected returns Push.Corrects from the environment of a push.
 func Corrected(env []string) (entries []uint64) {
 	for _, list := range lists.CutPrefix(env, correctsPrefix) {
-		_ = json.Unmarshal([]byte(list), &entries) // Only Push.Command writes it.
+		_ = json.Unmarshal([]byte(list), &entries) // Only iwx has written it.
 	}
 	return entries
 }
@@ -260,9 +200,6 @@ func (p *Push) NamedPaths() []string {
 	return paths
 }
 
-// HasCommands reports whether the push has a check or a reload.
-func (p *Push) HasCommands() bool { return p.Check != "" || p.Reload != "" }
-
 // Flag returns the value of one of the Flags, such as --mode, or "" if it was not given.
 func (p *Push) Flag(name string) string {
 	at := slices.Index(p.Flags, name)
@@ -272,58 +209,10 @@ func (p *Push) Flag(name string) string {
 	return p.Flags[at+1]
 }
 
-// CopiesLike reports whether both pushes treat modes, owners and symbolic links alike.
-func (p *Push) CopiesLike(other *Push) bool {
-	return p.Flag("--mode") == other.Flag("--mode") && p.Flag("--owner") == other.Flag("--owner") &&
-		p.FollowsLinks() == other.FollowsLinks()
-}
-
-// Covers returns a function that reports whether the push has a path, or a directory that contains it.
-func (p *Push) Covers() func(name string) bool {
-	named := lists.Set(lists.Map(p.Named(), func(it Item) string { return it.Path }))
-	return func(name string) bool {
-		for !named[name] && len(name) > 1 {
-			name = path.Dir(name)
-		}
-		return named[name]
-	}
-}
-
-// Overlap returns a path that both pushes cover, or "".
-func (p *Push) Overlap(other *Push) string {
-	inThis, inOther := p.Covers(), other.Covers()
-	for _, it := range slices.Concat(p.Named(), other.Named()) {
-		if inThis(it.Path) && inOther(it.Path) {
-			return it.Path
-		}
-	}
-	return ""
-}
-
-// Replaces reports whether the push covers all paths of an earlier one, and deletes if that does.
-func (p *Push) Replaces(earlier *Push) bool {
-	covers := p.Covers()
-	return !p.IsUndo() && !earlier.IsUndo() && (p.Deletes() || !earlier.Deletes()) &&
-		!slices.ContainsFunc(earlier.Named(), func(it Item) bool { return !covers(it.Path) })
-}
-
-// Drops reports whether an earlier push has a check or a reload where this one has none.
-func (p *Push) Drops(earlier *Push) bool {
-	return p.Check == "" && earlier.Check != "" || p.Reload == "" && earlier.Reload != ""
-}
-
-// Repeats reports whether both pushes have the same files and commands.
-func (p *Push) Repeats(other *Push) bool {
-	return p.Check == other.Check && p.Reload == other.Reload && p.Undoes == other.Undoes &&
-		slices.EqualFunc(p.Items, other.Items, func(a, b Item) bool {
-			return a.Kind == b.Kind && a.Path == b.Path && a.Mode == b.Mode && a.UID == b.UID && a.GID == b.GID && bytes.Equal(a.Content, b.Content)
-		})
-}
-
 // String returns the command that has queued the push, with absolute paths.
 func (p *Push) String() string {
 	if p.IsUndo() {
-		return Join(slices.Concat([]string{"iwx-queue", "undo"}, p.commandFlags(), []string{fmt.Sprint(p.Undoes.Seq)}))
+		return Join(slices.Concat([]string{"iwx-queue", "undo"}, p.Rule().CommandFlags(), []string{fmt.Sprint(p.Undoes.Seq)}))
 	}
 	argv := append([]string{"iwx-queue", "push"}, p.Flags...)
 	if p.FollowsLinks() && !slices.Contains(argv, "--follow-links") {
@@ -332,7 +221,7 @@ func (p *Push) String() string {
 	if p.Deletes() {
 		argv = append(argv, "--delete")
 	}
-	return Join(slices.Concat(argv, p.commandFlags(), p.NamedPaths()))
+	return Join(slices.Concat(argv, p.Rule().CommandFlags(), p.NamedPaths()))
 }
 
 // FollowsLinks reports whether the push had --follow-links. For an entry without Flags, that follows from Exact, unless
@@ -341,16 +230,11 @@ func (p *Push) FollowsLinks() bool {
 	return slices.Contains(p.Flags, "--follow-links") || p.Exact && !p.Deletes()
 }
 
-// commandFlags returns the flags for the check and the reload.
-func (p *Push) commandFlags() (flags []string) {
-	if p.Check != "" {
-		flags = append(flags, "--check", p.Check)
+// Rule returns the options of the push as those of a rule without a path.
+func (p *Push) Rule() Rule {
+	return Rule{
+		Mode: p.Flag("--mode"), Owner: p.Flag("--owner"), Delete: p.Deletes(), Follow: p.FollowsLinks(),
+		Check: p.Check, Reload: p.Reload, IfChanged: p.IfChanged, NodesOnly: slices.Contains(p.Flags, "--nodes-only"),
+		Rolling: p.Flag("--rolling"), Timeout: p.Flag("--timeout"),
 	}
-	if p.Reload != "" {
-		flags = append(flags, "--reload", p.Reload)
-	}
-	if p.IfChanged {
-		flags = append(flags, "--if-changed")
-	}
-	return flags
 }

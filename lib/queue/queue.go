@@ -26,10 +26,6 @@ import (
 const (
 	MaxBody = 8 << 20 // bytes of one encoded command, standard input included
 	MaxPage = 1 << 20 // bytes of bodies in one page, unless one entry is larger
-
-	// extraForPush is how far a push may exceed MaxBody, so that its files alone can have that size. It has room for the
-	// longest check and reload. The nodes of every release accept a page with up to 1 MiB more than MaxBody.
-	extraForPush = 512 << 10
 )
 
 // Hash is a SHA-256 sum.
@@ -54,6 +50,11 @@ type Position struct {
 type OpID struct {
 	Epoch uint64
 	Seq   uint64
+}
+
+// After reports whether the entry is later than another. That also holds for entries that a restore has discarded.
+func (o OpID) After(other OpID) bool {
+	return o.Epoch > other.Epoch || o.Epoch == other.Epoch && o.Seq > other.Seq
 }
 
 // String returns "EPOCH:SEQ", the form in IWX_OP_ID.

@@ -50,14 +50,24 @@ func TestCommandRoundTrip(t *testing.T) {
 	}
 }
 
-// TestLargestPush: the files of a push can have MaxBody bytes, and no more.
-func TestLargestPush(t *testing.T) {
-	for size, fits := range map[int]bool{MaxBody: true, MaxBody + 1: false} {
-		push := &Push{Items: []Item{{Kind: ItemFile, Path: "/etc/large", Content: make([]byte, size)}}}
-		c := &Command{}
-		c.Argv, c.Env, c.Stdin = push.Command()
-		if _, err := c.Encode(); (err == nil) != fits {
-			t.Errorf("a file of %d bytes: got %v", size, err)
+func TestRevisionRoundTrip(t *testing.T) {
+	file := Item{Kind: ItemFile, Path: "/etc/caf\xe9", Mode: 0o4750, Owner: "ann", UID: 70000, Content: []byte{0, 1}, Secret: true}
+	want := &Revision{
+		Kind: RevisionPush, Line: "iwx-queue push --all", Files: []Item{file}, Expected: []Item{}, Corrects: []uint64{3, 300},
+		Rules: []Rule{{Path: "/etc", Delete: true, Check: "true"}}, Exceptions: []Exception{{Path: "/etc/a", Servers: []string{"x"}}},
+	}
+	command := want.Command()
+	got, err := DecodeRevision(command.Stdin)
+	if err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v", got, err)
+	}
+	if command.String() != want.Line {
+		t.Errorf("it is shown as %s", command)
+	}
+	files := encodeVersions(want.Files)
+	for size := 1; size < len(files); size++ {
+		if _, err := decodeVersions(files[:size]); err == nil {
+			t.Errorf("the first %d bytes of a version were accepted", size)
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// DigestKey is the key of the digests that stand for secrets in the log. It is derived from the manager's log key, so a
+// DigestKey is the key of the digests that stand for files and passwords in the log. It is derived from the manager's log key, so a
 // copy of the log or of state.db does not help to guess a weak secret.
 type DigestKey []byte
 
@@ -35,6 +35,3 @@ func (k DigestKey) OfSum(sum []byte) []byte {
 func (p *Push) HasSecrets() bool {
 	return slices.ContainsFunc(p.Items, func(it Item) bool { return it.Secret })
 }
-
-// IsSensitive reports whether the push was made with --sensitive.
-func (p *Push) IsSensitive() bool { return slices.Contains(p.Flags, "--sensitive") }

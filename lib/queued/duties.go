@@ -154,13 +154,13 @@ const trafficEvery = 5 * time.Minute
 func (n *nodeDaemon) duties() []daemon.Member {
 	s, log := n.Server, n.log
 	readiness := &balancer.Readiness{Server: s, Log: log, Keeper: n.keeper, Mounts: n.mounts.Health, HasBaseline: n.hasBaseline}
-	secrets := &receive.SecretWatcher{Server: s, Log: log, Status: n.replayer.Status, Retry: n.replayer.Retry}
+	ahead := &receive.Forerunner{Server: s, Log: log, Status: n.replayer.Status, Retry: n.replayer.Retry}
 	confirmer := sentry.Confirmer{Server: s, Creds: n.certificate.Creds}
 	return append([]daemon.Member{
 		duty("replay", n.replayer.Run),
 		duty("fetch", n.fetcher.Run),
 		duty("report", n.reporter.Run),
-		n.periodic("secrets", always, daemon.Every(time.Second).OnError(time.Minute), secrets.Check, "cannot install secrets"),
+		n.periodic("newest files", always, eachSecond, ahead.Check, "cannot install the newest files"),
 		duty("mounts", n.mounts.Run),
 		n.periodic("self-test", n.hasSelfTest, daemon.Every(selftest.Every), n.selfTest.Check, "cannot run the self-test"),
 		duty("pulse", n.pulse.Run),
@@ -206,7 +206,7 @@ func (d *daemonBase) commonDuties(watchers []watcher) []daemon.Member {
 		duty("state", func(ctx context.Context) error { return s.KeepState(ctx, log, s.Now, local.Rescue) }),
 		daemon.Reloader(log, d.reload),
 		duty("renew", d.certificate.Run),
-		d.periodic("prune", always, daemon.Every(time.Hour), (&local.Pruner{Server: s, Log: log}).Prune, "cannot remove old history"),
+		d.periodic("prune", always, daemon.Every(local.PruneEvery), (&local.Pruner{Server: s, Log: log}).Prune, "cannot remove old history"),
 		duty("profile", d.keeper.Run),
 		duty("reloads", d.reloader.Run),
 		d.periodic("old processes", d.reloader.KnowsWebServer, daemon.Every(time.Second).OnError(10*time.Second), d.reloader.EndOld, "cannot end old web server processes"),

@@ -102,7 +102,7 @@ func (d *daemonBase) newRules(c *cli.Context) (*cluster.Manager, error) {
 		Version: suite.Version, Now: c.Now, Log: d.log,
 		Pulse: balancer.ForwardPulse(d.Server, d.log), OpenBackup: d.Shelf().Open,
 		SiteCertificate: d.Store.SiteCertificate, MailDirectory: d.Store.Mail,
-		ReadSecrets: receive.SecretServer{Server: d.Server}.Secrets,
+		ReadSecrets: receive.Source{Server: d.Server}.Secrets, ReadContents: receive.Source{Server: d.Server}.Contents,
 	}
 	rules.Health.Store(&takeover.OpenMonitor(d.Server).Health)
 	rules.Guard = &guard.Service{Now: c.Now, Log: d.log, IsNode: rules.MemberAt, WebmailKey: func() string { return d.LatestConfig().Mail.WebmailKey }}

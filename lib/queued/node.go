@@ -23,6 +23,7 @@ import (
 	"iwx/lib/ops/balancer"
 	"iwx/lib/ops/caches"
 	"iwx/lib/ops/node/maintenance"
+	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/sites/drift"
 	"iwx/lib/ops/sites/reload"
@@ -58,6 +59,7 @@ type nodeDaemon struct {
 	caches    *caches.Forwarder
 	traffic   *logs.TrafficCounter
 	copier    *mirror.Copier
+	drift     *tracked.DriftWatcher
 	sentry    *sentry.Sentry
 }
 
@@ -125,6 +127,7 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 	s.Board.Changed = changed
 	n.copier = &mirror.Copier{Server: s, Log: log, Client: n.client, Keeper: d.keeper, Replayer: n.replayer}
 	n.sentry = (&sentry.Sentry{Server: s, Log: log, Keeper: d.keeper, Changed: changed}).Init()
+	n.drift = &tracked.DriftWatcher{Server: s, Status: n.replayer.Status, Changed: changed}
 	n.reporter.Extend = n.extend
 	if n.jobs, err = upkeep.NewCronJobs(s, log, func() bool { return n.hasBaseline() && converge.WorstMount(n.mounts.Health()) == nil }); err != nil {
 		return nil, err
@@ -150,7 +153,7 @@ func (n *nodeDaemon) handle(orders cluster.Orders) {
 func (n *nodeDaemon) extend(s *cluster.Status) {
 	n.departure.Extend(s)
 	n.sites.Extend(s)
-	s.Users = n.users.Count()
+	s.Users, s.Skips = n.users.Count(), n.drift.Skips()
 	s.Mirror, s.Failover, s.Reboot = n.copier.Status(), n.sentry.Report(), maintenance.Report(n.Paths)
 	s.Conditions = condition.List(n.Board.Conditions()).Bounded()
 }
@@ -192,7 +195,14 @@ func (n *nodeDaemon) wake(ctx context.Context) error {
 }
 
 // hasBaseline reports whether the node has replayed the baseline.
-func (n *nodeDaemon) hasBaseline() bool { return n.replayer.Status().Done+1 >= n.Identity.Start }
+func (n *nodeDaemon) hasBaseline() bool {
+	status, start := n.replayer.Status(), n.Identity.Start
+	if status.Done+1 != start || status.Head < start {
+		return status.Done+1 >= start
+	}
+	isArriving, err := n.Store.HasArrival(n.ctx, start)
+	return err == nil && !isArriving
+}
 
 // statusEvery is the interval in which showStatus checks for changes.
 const statusEvery = 2 * time.Second

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/ops/balancer/pathtest"
 	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/ops/node/usage"
+	"iwx/lib/ops/queue/receive"
 	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/ops/sites/purge"
 	"iwx/lib/ops/sites/upkeep"
@@ -125,6 +126,7 @@ func (n *nodeDaemon) serveChannel(ctx context.Context) error {
 	services[cluster.SiteCheckService] = channel.Answering(n.sites.Request)
 	services[pathtest.Service] = channel.Answering(pathtest.Participant{Sandboxed: n.Sandboxed(), Log: n.log}.Test)
 	services[tracked.Service] = tracked.Serve(n.Paths)
+	services[receive.PreviewService] = receive.ServePreview(n.Server, n.replayer.Status)
 	services[usage.Service] = usage.Serve(n.Root)
 	services[users.Service] = users.Serve(n.Root)
 	services[crontabs.Service] = crontabs.Serve(n.Server)

@@ -7,6 +7,7 @@ import (
 
 	"iwx/lib/condition/board"
 	"iwx/lib/ops/mail/mailnode"
+	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/ops/services"
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/ops/sites/upkeep"
@@ -36,7 +37,9 @@ func (w watcher) failure() string { return "cannot check the " + w.name }
 func (m *managerDaemon) watchers() []watcher {
 	publisher := &users.Publisher{Server: m.Server, Switching: m.role.Switching, Head: m.rules.Head}
 	ownLocks := &ownphp.Watcher{Root: m.Root, Libexec: host.LibexecDir, Config: m.LatestConfig, HasNodes: m.hasNodes, Now: m.Now}
+	edits := &tracked.EditWatcher{Server: m.Server, Switching: m.role.Switching, Head: m.rules.Head}
 	return append(m.commonWatchers(m.arrivals, m.role.Switching),
+		watcher{"tracked files", always, daemon.Every(time.Second).OnError(5 * time.Second), edits.Find},
 		watcher{"users", always, daemon.Every(time.Second).OnError(10 * time.Second), publisher.Find},
 		watcher{"crontabs", always, daemon.Every(2 * time.Second).OnError(10 * time.Second), crontabs.Keeper{Server: m.Server, Serving: m.role.Serving}.Find},
 		watcher{"caches", always, daemon.Every(30 * time.Second), m.caches().Find},
@@ -47,6 +50,7 @@ func (m *managerDaemon) watchers() []watcher {
 // watchers returns those of a node.
 func (n *nodeDaemon) watchers() []watcher {
 	return append(n.commonWatchers(n.arrivals, nil),
+		watcher{"tracked files", always, daemon.Every(time.Second).OnError(5 * time.Second), n.drift.Find},
 		watcher{"users", always, daemon.Every(time.Second).OnError(10 * time.Second), n.users.Find},
 		watcher{"root's database clients", n.isStandby, daemon.Every(5 * time.Second), feature.RootClientWatcher{Server: n.Server}.Find},
 		watcher{"mail load", always, daemon.Every(10 * time.Second), (&mailnode.LoadWatcher{Server: n.Server}).Find},

@@ -326,7 +326,7 @@ func (t *tx) saveAttempt(node, boot string, a *cluster.Attempt) error {
 // many. A replaced manager counts as a member for as long as its token lets it rejoin.
 func (t *tx) eraseSettled() (int64, error) {
 	const oldestSecret = `SELECT min(seq) FROM (SELECT min(seq) AS seq FROM log WHERE sensitive = 1 AND erased = 0
-		UNION ALL SELECT min(seq) FROM pending_secret)`
+		UNION ALL SELECT min(seq) FROM file_content WHERE NOT tracked)`
 	var oldest sql.NullInt64
 	if err := t.row(oldestSecret, nil, []any{&oldest}); err != nil || !oldest.Valid {
 		return 0, err
@@ -338,12 +338,12 @@ func (t *tx) eraseSettled() (int64, error) {
 	if err != nil || !settled.Valid || settled.Int64 < oldest.Int64 {
 		return 0, err
 	}
-	hadSecrets, err := t.erasePendingSecrets(uint64(settled.Int64))
+	hadFiles, err := t.eraseDelivered(uint64(settled.Int64))
 	if err != nil {
 		return 0, err
 	}
 	erased, err := t.eraseSensitive(uint64(settled.Int64))
-	if hadSecrets {
+	if hadFiles {
 		erased++
 	}
 	return erased, err

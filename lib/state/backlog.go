@@ -55,7 +55,8 @@ func (t *tx) setBacklog(b Backlog) error {
 	return t.exec(`REPLACE INTO backlog VALUES (1, ?, ?, ?, ?)`, b.Start, b.Seen, jsonText{b.Entries}, b.Begun)
 }
 
-// Backlog returns what this node has not run, for its promotion. A command that is running counts as done.
+// Backlog returns what this node has not run, for its promotion. A command that is running counts as done, but not a
+// push, which may be waiting for its files.
 func (j *Journal) Backlog(ctx context.Context) (Backlog, error) {
 	saved, err := j.Load(ctx)
 	if err != nil {
@@ -63,7 +64,7 @@ func (j *Journal) Backlog(ctx context.Context) (Backlog, error) {
 	}
 	backlog := Backlog{Start: j.start, Seen: saved.Position.Seq}
 	err = j.eachAhead(ctx, `NOT `+isChange, 0, noLimit, func(r *queue.Record, p replay.Pending) error {
-		isRunning := saved.Open != nil && saved.Open.Seq == r.Seq
+		isRunning := saved.Open != nil && saved.Open.Seq == r.Seq && !r.IsPush()
 		if p.Addressed && p.Void == "" && !p.Erased && !isRunning {
 			backlog.Entries = append(backlog.Entries, r.Seq)
 		}
@@ -78,14 +79,14 @@ func (j *Journal) Backlog(ctx context.Context) (Backlog, error) {
 // OwedEntry is an entry that is meant for the manager, and that it has not run.
 type OwedEntry struct {
 	queue.OpID
-	Push *queue.Push // nil for any other command; its files have no contents
+	IsPush bool
 
 	// AsNode is true if the server only needs it once it is a node: it has queued the entry for the nodes itself, or the
 	// entry installs a node's packages.
 	AsNode bool
 
-	// Restores is true for a push that the server has queued itself. It only has to put its own files back, in case an
-	// owed entry before the push changes them.
+	// Restores is true for a push that the server has queued itself. It only has to put those files back, in case an
+	// owed command before the push changes them.
 	Restores bool
 }
 
@@ -165,7 +166,7 @@ func (s *Store) owed(ctx context.Context, ownTerm bool) ([]OwedEntry, error) {
 			return nil, err
 		}
 	}
-	// Even without ownTerm, this server's own pushes replace earlier ones, and restore files after earlier commands.
+	// Even without ownTerm, this server's own pushes restore files after earlier commands.
 	if ownTerm || len(o.entries) > 0 || len(backlog.Entries) > 0 {
 		err = s.Entries(ctx, EntryFilter{Kind: queue.KindCommand, After: termBegan - 1}, o.add)
 	}
@@ -204,7 +205,7 @@ func (o *owing) add(r *queue.Record) error {
 		return err
 	}
 	origin := cluster.OriginOf(command, o.past.RanOnManager[r.Seq])
-	entry := OwedEntry{OpID: r.OpID, Push: withoutContents(command.Push())}
+	entry := OwedEntry{OpID: r.OpID, IsPush: command.IsPush()}
 	isAddressed := targets.Include(o.term.Server, o.Start, r.Seq) && !targets.Predate(o.Start, r.Seq) &&
 		!o.voided[r.Seq] && !o.past.Terms.LeavesOut(o.term.Server, r.OpID, targets, origin)
 	_, isListed := slices.BinarySearch(o.Entries, r.Seq)
@@ -213,49 +214,22 @@ func (o *owing) add(r *queue.Record) error {
 	switch {
 	case origin == cluster.SiteOrder:
 		return nil
-	case isListed, r.Epoch < o.term.Epoch && r.Seq > o.Seen && !o.past.Superseded[r.Seq]:
+	case isListed, r.Epoch < o.term.Epoch && r.Seq > o.Seen && !o.past.Superseded[r.Seq] && !o.past.Outrun[r.Seq]:
 		entry.AsNode = isInstall
 	case r.Epoch < o.term.Epoch:
 		return nil
-	case entry.Push != nil && entry.Push.IsUndo(): // An undo leaves the manager's files alone.
+	case command.IsUndo(): // It leaves the manager's files alone.
 		return nil
 	case origin == cluster.ForNodes && o.ownTerm:
 		entry.AsNode = true
-	case entry.Push == nil:
-		return nil
-	case !isAddressed: // It cannot take the place of an earlier push that restores files.
-		o.overtake(entry.Push, false)
-		return nil
-	default:
-		mustFollow := o.overtake(entry.Push, true)
-		if !mustFollow && !o.hasCommand {
-			return nil
-		}
+	case o.hasCommand && command.RevisionSummary() != nil:
 		entry.Restores = true
+	default:
+		return nil
 	}
 	if isAddressed {
 		o.entries = append(o.entries, entry)
-		o.hasCommand = o.hasCommand || entry.Push == nil && !isInstall
+		o.hasCommand = o.hasCommand || !entry.IsPush && !isInstall
 	}
 	return nil
-}
-
-// overtake drops the owed pushes whose files this server has since pushed itself, since they would bring back older
-// versions. It reports whether one is left that overwrites some of those files, so that the newer push has to follow it.
-func (o *owing) overtake(newer *queue.Push, withRestoring bool) (mustFollow bool) {
-	o.entries = slices.DeleteFunc(o.entries, func(e OwedEntry) bool {
-		return e.Push != nil && (withRestoring || !e.Restores) && newer.Replaces(e.Push)
-	})
-	return slices.ContainsFunc(o.entries, func(e OwedEntry) bool { return e.Push != nil && newer.Overlap(e.Push) != "" })
-}
-
-// withoutContents drops the contents of a push's files, so that a long backlog needs little memory.
-func withoutContents(push *queue.Push) *queue.Push {
-	if push == nil {
-		return nil
-	}
-	for i := range push.Items {
-		push.Items[i].Content = nil
-	}
-	return push
 }

@@ -43,13 +43,12 @@ func (l *namedLog) run(name string, targets queue.Targets) {
 }
 
 func (l *namedLog) push(name string, targets queue.Targets, paths ...string) {
-	var push queue.Push
+	revision := queue.Revision{Kind: queue.RevisionPush, IsOneOff: targets.Scope != queue.ScopeBaseline}
 	for _, path := range paths {
-		push.Items = append(push.Items, queue.Item{Kind: queue.ItemFile, Path: path, Content: []byte(name)})
+		revision.Rules = append(revision.Rules, queue.Rule{Path: path})
+		revision.Files = append(revision.Files, queue.Item{Kind: queue.ItemFile, Path: path, Content: []byte(name)})
 	}
-	var command queue.Command
-	command.Argv, command.Env, command.Stdin = push.Command()
-	l.queue(name, targets, command)
+	l.queue(name, targets, *revision.Command())
 }
 
 // takeOver makes the server web1 the manager.
@@ -97,7 +96,7 @@ func TestPushesAfterAnOwedCommandRestoreTheirFiles(t *testing.T) {
 	l.push("old", forBaseline, "/b")
 	l.push("new", queue.Members(), "/b")
 	l.push("for another", queue.Nodes("web2"), "/b")
-	l.expect(nil, []string{"add", "new"})
+	l.expect(nil, []string{"add", "old", "new"})
 }
 
 func TestRestoredManagerOwesTheBaseline(t *testing.T) {
@@ -115,7 +114,8 @@ func TestRestoredManagerOwesTheBaseline(t *testing.T) {
 	l.expect([]string{"new", "baseline run"}, []string{"new", "baseline run", "packages"})
 }
 
-func TestOwedPushesRevertNoFile(t *testing.T) {
+// TestOwedPushesStayOwed: a later push has only its own changes, so it replaces none of the earlier ones.
+func TestOwedPushesStayOwed(t *testing.T) {
 	l := newNamedLog(t)
 	l.add("done", queue.Members())
 	l.push("a", queue.Members(), "/a")
@@ -128,7 +128,6 @@ func TestOwedPushesRevertNoFile(t *testing.T) {
 	l.push("newer a", queue.Members(), "/a")
 	l.push("newer b", queue.Members(), "/b")
 	l.push("d", queue.Members(), "/d")
-	all = []string{"b and c", "newer b"}
 	l.expect(all, all)
 }
 
@@ -159,69 +158,4 @@ func TestPromotedNodeIsNoLongerListed(t *testing.T) {
 	id, err := l.store.Identity(t.Context())
 	must(t, err)
 	equal(t, "ID and start", []any{id.NodeID, id.Start}, []any{"web1", uint64(3)})
-}
-
-// expectStandings checks the standing of each push that touches a path, newest first.
-func (l *namedLog) expectStandings(path string, want ...string) {
-	l.t.Helper()
-	pushes, err := l.store.PushesOf(l.t.Context(), []string{path})
-	must(l.t, err)
-	missed, err := l.store.Missed(l.t.Context(), 0)
-	must(l.t, err)
-	var got []string
-	for _, push := range pushes {
-		standing := "applied"
-		if missed[push.Seq] {
-			standing = "missed"
-		}
-		got = append(got, l.names[push.Seq]+" "+standing)
-	}
-	equal(l.t, "pushes of "+path, got, want)
-}
-
-func TestStandingOfPushes(t *testing.T) {
-	l := newNamedLog(t)
-	l.push("before it joined", queue.Members(), "/etc/a")
-	l.push("replayed", queue.Members(), "/etc/b")
-	l.push("for another", queue.Nodes("web2"), "/etc/c")
-	l.push("owed", queue.Members(), "/etc/b")
-	l.push("beside", queue.Members(), "/etc-old/a")
-	l.takeOver(state.Backlog{Start: 2, Seen: 5, Entries: []uint64{4}})
-	l.push("own", queue.Members(), "/etc/a")
-
-	l.expectStandings("/etc/a", "own applied", "before it joined missed")
-	l.expectStandings("/etc/b/below", "owed missed", "replayed applied")
-	l.expectStandings("/etc", "own applied", "owed missed", "for another missed", "replayed applied", "before it joined missed")
-	l.expectStandings("/usr")
-}
-
-// expectTracked checks the tracked pushes that are in effect for some paths, newest first.
-func (l *namedLog) expectTracked(paths []string, want ...string) {
-	l.t.Helper()
-	var got []string
-	must(l.t, l.store.Tracked(l.t.Context(), paths, func(push state.TrackedPush) error {
-		got = append(got, l.names[push.Seq])
-		return nil
-	}))
-	equal(l.t, "tracked pushes", got, want)
-}
-
-func TestOverwrittenPushesAreNotRead(t *testing.T) {
-	l := newNamedLog(t)
-	l.push("first", forBaseline, "/etc/a")
-	l.push("second", forBaseline, "/etc/a")
-	l.push("both", forBaseline, "/etc/b", "/etc/c")
-	l.push("half", forBaseline, "/etc/b")
-	l.push("untracked", queue.Members(), "/etc/a")
-	l.expectTracked(nil, "half", "both", "second")
-	l.expectTracked([]string{"/etc/c"}, "both")
-	l.expectTracked([]string{"/etc"}, "half", "both", "second")
-	l.expectTracked([]string{"/etc-old"})
-
-	cancel := queue.Void{Seq: 2, Disposition: queue.Cancelled}
-	_, err := l.store.Append(t.Context(), state.Draft{Kind: queue.KindVoid, Targets: forBaseline, Body: cancel.Encode()})
-	must(t, err)
-	l.expectTracked([]string{"/etc/a"}, "first")
-	l.push("all", forBaseline, "/etc/a", "/etc/b", "/etc/c")
-	l.expectTracked(nil, "all")
 }

@@ -16,7 +16,6 @@ type EntryFilter struct {
 	Last     uint64     // not 0: only those up to this number
 	Newest   bool       // begin at the end of the log
 	Baseline bool       // only the commands that new nodes replay
-	NoPushes bool       // on the manager: leave out pushes and undos
 	Limit    int
 	Matches  func(*queue.Record) bool // decides before it counts towards Limit
 }
@@ -26,9 +25,6 @@ func (f *EntryFilter) where() (string, []any) {
 	where := ` FROM log WHERE seq > ? AND seq <= ? AND (? = 0 OR kind = ? AND NOT ` + isChange + `)`
 	if f.Baseline {
 		where += ` AND ` + isBaseline + ` AND seq NOT IN (SELECT seq FROM void WHERE node = '')`
-	}
-	if f.NoPushes {
-		where += ` AND seq NOT IN (SELECT seq FROM push)`
 	}
 	return where, []any{f.After, cmp.Or(f.Last, math.MaxInt64), f.Kind, f.Kind}
 }
@@ -106,6 +102,11 @@ func (s *Store) NotInherited(ctx context.Context, id string, start uint64, each 
 			void[v.Seq] = true
 		}
 	}
+	isArrival, err := s.HasArrival(ctx, start)
+	if err != nil {
+		return err
+	}
+	void[start] = void[start] || isArrival // The replacement gets one of its own.
 	terms, err := s.Terms(ctx)
 	if err != nil {
 		return err

@@ -50,11 +50,6 @@ func (t *tx) append(drafts []Draft) (first queue.OpID, err error) {
 		if err := t.insertRecord(&r, d.Sensitive, nil); err != nil {
 			return first, err
 		}
-		if d.Kind == queue.KindCommand {
-			if err := t.indexPush(r.Seq, d.Targets, d.Body, false); err != nil {
-				return first, err
-			}
-		}
 		t.conn.capture.appendedSize += len(d.Body) + recordSize
 		if d.Targets.Rolling > 0 {
 			if err := t.openRoll(r.Seq); err != nil {
@@ -68,17 +63,11 @@ func (t *tx) append(drafts []Draft) (first queue.OpID, err error) {
 }
 
 // insertRecord stores a record in the log, with sig, its signature or nil. For a change of the state, it
-// erases the earlier changes that this one covers. For a void record, it fills the table void.
+// erases the earlier changes that this one covers. For a push or a void record, it fills the table of those.
 func (t *tx) insertRecord(r *queue.Record, sensitive bool, sig []byte) error {
 	body := r.Body
 	if r.Erased {
 		body = r.Stub
-	}
-	if pieces, stub := divide(r); pieces != nil && !sensitive {
-		if err := t.insertPieces(r.Seq, pieces); err != nil {
-			return err
-		}
-		body = stub
 	}
 	err := t.exec(`INSERT INTO log (seq, epoch, kind, targets, digest, hash, body, erased, sensitive, sig) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`,
 		r.Seq, r.Epoch, r.Kind, r.Targets, r.Digest[:], r.Hash[:], body, r.Erased, sensitive, sig)
@@ -91,6 +80,9 @@ func (t *tx) insertRecord(r *queue.Record, sensitive bool, sig []byte) error {
 			return nil // if it cannot be read, a later version made it
 		}
 		return t.eraseChanges(s.Covered)
+	}
+	if r.Kind == queue.KindCommand {
+		return t.indexPush(r)
 	}
 	if r.Kind != queue.KindVoid {
 		return nil
@@ -322,13 +314,7 @@ func (t *tx) erase(seq uint64) error {
 			return err
 		}
 	}
-	err := t.execAll([]string{
-		// The pushes that a withdrawn one had overwritten are in effect again, and stay so without its row.
-		`UPDATE push SET overwritten_by = 0 WHERE tracked AND overwritten_by = ?1 AND ?1 IN (` + withdrawnPushes + `)`,
-		`DELETE FROM push WHERE seq = ?`,
-		`DELETE FROM final_push WHERE seq = ?`,
-		`DELETE FROM log_piece WHERE seq = ?`,
-	}, seq)
+	err := t.execAll([]string{`DELETE FROM push_entry WHERE seq = ?`, `DELETE FROM log_piece WHERE seq = ?`}, seq)
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ var migrations embed.FS
 var currentSchema string
 
 // Schema is the number of the last migration.
-const Schema = 52
+const Schema = 53
 
 // secondRelease is the schema of the second release. The first one has schema 1, and those between
 // them were not released.
@@ -78,11 +78,8 @@ func (s *Store) migrate(ctx context.Context) error {
 			if err == nil && version == 39 {
 				err = t.identifyServers()
 			}
-			if err == nil && version == 44 {
-				err = t.indexAllPaths()
-			}
-			if err == nil && version == 47 {
-				err = t.recordAllPushes()
+			if err == nil && version == 53 {
+				err = t.indexEarlierPushes()
 			}
 			t.conn.capture.begin()
 			if err == nil && version > secondRelease {

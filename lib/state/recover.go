@@ -268,10 +268,6 @@ func (r *recovery) withdraw() error {
 		`DELETE FROM epoch WHERE since >= ?1 AND epoch > ?2`,
 		`DELETE FROM log WHERE seq >= ?1`,
 		`DELETE FROM void WHERE record >= ?1`,
-		`DELETE FROM pushed WHERE seq >= ?1`,
-		`DELETE FROM push WHERE seq >= ?1`,
-		`UPDATE push SET overwritten_by = 0 WHERE overwritten_by >= ?1`,
-		`UPDATE push SET undone_by = 0 WHERE undone_by >= ?1`,
 		// A node that has done a removed record has not done the record that gets
 		// its number.
 		`UPDATE node SET status = json_set(status, '$.done', min(coalesce(json_extract(status, '$.done'), 0), ?1 - 1)) WHERE ` + belongs,
@@ -284,11 +280,6 @@ func (r *recovery) insert() error {
 		rec := &r.found.Records[i]
 		if err := r.insertRecord(rec, rec.IsSensitive(), nil); err != nil {
 			return err
-		}
-		if rec.Kind == queue.KindCommand && !rec.IsChange() {
-			if err := r.indexRecovered(rec); err != nil {
-				return err
-			}
 		}
 		if rec.Kind == queue.KindEpoch {
 			if err := r.exec(`INSERT INTO epoch (epoch, since) VALUES (?, ?)`, rec.Epoch, rec.Seq); err != nil {
@@ -484,9 +475,6 @@ func (s *Store) Accept(ctx context.Context, ids []string, at int64, who string) 
 				if err := t.giveUpAttempts(n.Tail.First, n.ID); err != nil {
 					return err
 				}
-			}
-			if err := t.indexDiscarded(); err != nil {
-				return err
 			}
 			if err := t.doubtSharedUsers(); err != nil {
 				return err

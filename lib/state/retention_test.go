@@ -10,6 +10,8 @@ import (
 	"iwx/lib/state"
 )
 
+const day = 24 * time.Hour
+
 // TestForget: only the texts of old entries that all nodes have done are erased, and the chain
 // still verifies.
 func TestForget(t *testing.T) {

@@ -1,4 +1,4 @@
--- Schema 52, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 53, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE identity (
@@ -46,6 +46,8 @@ CREATE TRIGGER log_deleted AFTER DELETE ON log
 BEGIN DELETE FROM log_piece WHERE seq = old.seq; END;
 CREATE INDEX log_users ON log (seq) WHERE substr(body, 1, 25) = x'0101086977782d6e6f64650105757365727301056170706c79'
     AND substr(targets, 1, 4) = x'01010102';
+CREATE TRIGGER push_deleted AFTER DELETE ON log
+BEGIN DELETE FROM push_entry WHERE seq = old.seq; END;
 
 CREATE TABLE void (
     seq INTEGER NOT NULL,
@@ -762,5 +764,20 @@ CREATE TABLE user_progress (
     seq INTEGER NOT NULL DEFAULT 0,
     review TEXT NOT NULL DEFAULT '{}'
 ) STRICT;
+
+CREATE TABLE push_entry (
+    seq INTEGER PRIMARY KEY,
+    kind TEXT NOT NULL,
+    queued_at INTEGER NOT NULL,
+    changes INTEGER NOT NULL
+) STRICT;
+
+CREATE TABLE file_content (
+    digest BLOB PRIMARY KEY,
+    seq INTEGER NOT NULL,
+    tracked INTEGER NOT NULL,
+    content BLOB NOT NULL
+) STRICT;
+CREATE INDEX file_content_one_off ON file_content (seq) WHERE NOT tracked;
 
 INSERT INTO zones_revision VALUES (1, 1);

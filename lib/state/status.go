@@ -73,8 +73,8 @@ func (s *Store) Facts(ctx context.Context, id string) (host.Facts, error) {
 }
 
 // Baselines returns, for each node, how many entries of the baseline it has replayed, and how many it has to:
-// those before its own first entry that are not voided. It reads the baseline once, however many nodes there
-// are.
+// those before its own first entry that are not voided, and its arrival. It reads the baseline once, however many
+// nodes there are.
 func (s *Store) Baselines(ctx context.Context, nodes []*cluster.Node) ([]cluster.Progress, error) {
 	var ends []uint64 // the numbers up to which entries are counted, in order
 	for _, n := range nodes {
@@ -102,6 +102,13 @@ func (s *Store) Baselines(ctx context.Context, nodes []*cluster.Node) ([]cluster
 				return err
 			}
 			progress[i] = cluster.Progress{Done: upTo[min(n.Status.Done, n.Start-1)] - void.Done, Total: upTo[n.Start-1] - void.Total}
+			var isArriving bool
+			if err := t.row(`SELECT `+hasArrival, []any{n.Start}, []any{&isArriving}); err != nil {
+				return err
+			}
+			if isArriving && !n.Settled(n.Start) {
+				progress[i].Total++
+			}
 		}
 		return nil
 	})

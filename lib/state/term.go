@@ -2,10 +2,10 @@ package state
 
 import (
 	"context"
+	"maps"
 	"time"
 
 	"iwx/lib/cluster"
-	"iwx/lib/queue"
 )
 
 // Terms returns the cluster's managers, oldest first. On a node, there are none.
@@ -81,15 +81,19 @@ func (s *Store) FinishPromotion(ctx context.Context, former, by string, at time.
 
 // Past returns what decides which of the entries from before it last joined a node has to run.
 func (s *Store) Past(ctx context.Context, n *cluster.Registration) (*cluster.Past, error) {
-	superseded, err := s.Superseded(ctx, n.Start)
+	past := &cluster.Past{}
+	err := s.view(ctx, func(t *tx) (err error) {
+		past.Outrun, past.Superseded, err = t.passedPushes(n.Start)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	outrun, err := s.outrunUserOrders(ctx, n.Start)
+	outrunOrders, err := s.outrunUserOrders(ctx, n.Start)
 	if err != nil {
 		return nil, err
 	}
-	past := &cluster.Past{Superseded: superseded, Outrun: outrun}
+	maps.Copy(past.Outrun, outrunOrders)
 	if n.Rejoined == 0 {
 		return past, nil
 	}
@@ -108,21 +112,4 @@ func (s *Store) Past(ctx context.Context, n *cluster.Registration) (*cluster.Pas
 // RanOnManager returns the numbers of the entries that iwx-queue run has queued.
 func (s *Store) RanOnManager(ctx context.Context) (map[uint64]bool, error) {
 	return getPairs[uint64, bool](ctx, s, `SELECT seq, true FROM ran_on_manager`)
-}
-
-// TermStart returns the record with which this manager took over, and its time. Both are zero for a cluster's founder.
-func (s *Store) TermStart(ctx context.Context) (seq uint64, at time.Time, err error) {
-	seq, err = getOne[uint64](ctx, s, `SELECT coalesce(min(since), 0) FROM epoch WHERE epoch > 1 AND epoch = (SELECT max(epoch) FROM term)`)
-	if err != nil || seq == 0 {
-		return 0, at, err
-	}
-	record, err := s.Record(ctx, seq)
-	if err != nil {
-		return 0, at, err
-	}
-	epoch, err := queue.DecodeEpoch(record.Body)
-	if err != nil {
-		return 0, at, err
-	}
-	return seq, time.UnixMilli(epoch.At), nil
 }

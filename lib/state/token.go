@@ -83,6 +83,9 @@ func (s *Store) Admit(ctx context.Context, tokenID string, decide cluster.Decide
 		if err := t.admit(admitted, token); err != nil {
 			return err
 		}
+		if err := t.greet(admitted, head.Seq, token.UsedAt); err != nil {
+			return err
+		}
 		return t.exec(`UPDATE token SET used_at = ?, used_by = ?, key_hash = ?, node = ?, answer = ? WHERE id = ?`,
 			millis(token.UsedAt), token.UsedBy, token.KeyHash, token.NodeID, token.Answer, token.ID)
 	})

@@ -13,12 +13,13 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/users"
 	"iwx/lib/sys/atomicfile"
+	"iwx/testscripts/fixtures/load"
 )
 
 // baseline measures how long a new node takes to become current after one push of a file, and after 1,000.
 func (b *bench) baseline() error {
 	var clusters []*cluster
-	for _, pushes := range []int{1, 1000} {
+	for _, pushes := range []int{1, load.Count(1000)} {
 		c, err := b.startCluster(fmt.Sprint("baseline", pushes), 1, "")
 		if c != nil {
 			defer c.stop()
@@ -37,7 +38,7 @@ func (b *bench) baseline() error {
 	if err != nil {
 		return err
 	}
-	b.report("a join after 1 / 1,000 pushes of 4 kB", "at most twice", "%s / %s", times[0], times[1])
+	b.report("a join after 1 / 1,000 pushes of 4 kB", "1.5", "%.2f: %s / %s", ratio(times[1], times[0]), times[0], times[1])
 	return nil
 }
 

@@ -10,6 +10,7 @@
 //	bench BINDIR fifty      only the command on 50 nodes, which also works with the tools of earlier releases
 //	bench BINDIR exec       only iwx-node exec
 //	bench BINDIR baseline   a join after many pushes
+//	bench BINDIR pushes [BINDIR...]    tracked files, and a small push beside that of other versions
 //	bench BINDIR passwords  a join after many new passwords
 //	bench BINDIR changes
 //	bench BINDIR sites
@@ -52,7 +53,7 @@ func run(args []string) error {
 		return serveServices(args[1])
 	}
 	var rows []string
-	if len(args) > 2 && slices.Contains([]string{"mail", "mail-there", "migration", "migration-there", "rest"}, args[1]) {
+	if len(args) > 2 && slices.Contains([]string{"mail", "mail-there", "migration", "migration-there", "rest", "pushes"}, args[1]) {
 		args, rows = args[:2], args[2:]
 	}
 	if len(args) == 2 && slices.Contains([]string{"hostile", "large", "backups", "migration", "mail"}, args[1]) {
@@ -62,7 +63,7 @@ func run(args []string) error {
 		return attackManager(args[1:])
 	}
 	only := ""
-	if len(args) == 2 && slices.Contains([]string{"fifty", "exec", "baseline", "passwords", "changes", "sites", "accounts", "starved", "rest", "hostile-there", "large-there", "backups-there", "migration-there", "mail-there"}, args[1]) {
+	if len(args) == 2 && slices.Contains([]string{"fifty", "exec", "baseline", "pushes", "passwords", "changes", "sites", "accounts", "starved", "rest", "hostile-there", "large-there", "backups-there", "migration-there", "mail-there"}, args[1]) {
 		only = args[1]
 	}
 	sizes := load.Few([]int{1, 8, 50})
@@ -88,6 +89,8 @@ func run(args []string) error {
 		return errors.Join(b.cluster(50), b.peers(50))
 	case "baseline":
 		return b.baseline()
+	case "pushes":
+		return b.pushes(rows)
 	case "passwords":
 		return b.passwords()
 	case "exec":
@@ -135,6 +138,9 @@ func run(args []string) error {
 		}
 	}
 	if err := b.execs(); err != nil {
+		return err
+	}
+	if err := errors.Join(b.pushes(nil), b.baseline()); err != nil {
 		return err
 	}
 	if err := b.sites(); err != nil {

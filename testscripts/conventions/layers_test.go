@@ -58,7 +58,7 @@ func layers() [][]string {
 		// the balancer's daemon, and its clients
 		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer/delivery", "lib/ops/balancer"},
 		// commands and files for the nodes
-		{"lib/ops/users", "lib/ops/users/crontabs", "lib/ops/node/adhoc", "lib/ops/node/usage", "lib/ops/queue/entries", "lib/ops/queue/catchup", "lib/ops/queue/tracked", "lib/ops/queue/receive", "lib/ops/queue/pushes"},
+		{"lib/ops/users", "lib/ops/users/crontabs", "lib/ops/node/adhoc", "lib/ops/node/usage", "lib/ops/queue/entries", "lib/ops/queue/tracked", "lib/ops/queue/catchup", "lib/ops/queue/receive", "lib/ops/queue/pushes"},
 		// setting up and inspecting a server, and making it the manager
 		{"lib/ops/setup/installer", "lib/ops/setup/feature", "lib/ops/balancer/engines", "lib/ops/node/sshinstall", "lib/ops/node/maintenance", "lib/ops/setup", "lib/ops/sites/disk", "lib/ops/services", "lib/ops/alertmail", "lib/ops/status", "lib/ops/takeover"},
 		// the daemon's part in takeovers

@@ -28,6 +28,7 @@
 //	push-history SEED    run random pushes and joins on a cluster of web1; IWX_PUSH_SEED overrides the seed
 //	push-history SEED roles  the same with changes of role and replaced nodes, on a cluster of web1 and web2
 //	push-history SEED stale  a history with overlapping pushes and managers that are behind, on the same cluster
+//	push-history SEED model  a history with edits on both sides, which is compared with a model, on the same cluster
 //	account-history      run sequence with such changes, on a cluster of web1 and web2; IWX_SEQUENCE has more flags
 //	record-readings FILE  write what all reading verbs say on the manager to a file; see package readings
 //	same-readings FILE   wait until they say the same again, except for the permitted differences

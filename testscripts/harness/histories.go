@@ -125,9 +125,9 @@ func (f *fleet) changeManager(command func(*testscript.TestScript, bool, []strin
 	backUpEarly(f.ts, former)
 }
 
-// pushHistory is the command "push-history SEED [roles|stale]".
+// pushHistory is the command "push-history SEED [roles|stale|model]".
 func pushHistory(ts *testscript.TestScript, neg bool, args []string) {
-	const usage = "usage: push-history SEED [roles|stale]"
+	const usage = "usage: push-history SEED [roles|stale|model]"
 	if neg || len(args) == 0 {
 		ts.Fatalf(usage)
 	}
@@ -138,6 +138,8 @@ func pushHistory(ts *testscript.TestScript, neg bool, args []string) {
 		pushhistory.Run(ts, seed, 40, &fleet{ts: ts})
 	case "roles":
 		pushhistory.RunWithRoles(ts, seed, 24, &fleet{ts: ts})
+	case "model":
+		pushhistory.RunWithModel(ts, seed, 50, &fleet{ts: ts})
 	case "stale":
 		pushhistory.RunWithStaleManagers(ts, seed, &fleet{ts: ts})
 	default:

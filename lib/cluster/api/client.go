@@ -192,6 +192,12 @@ func (c *Client) Secrets(ctx context.Context, seq uint64, from int) (*cluster.Se
 	return answer, c.brief(ctx, http.MethodGet, cluster.PathSecrets+cluster.SecretsName(seq, from), nil, answer)
 }
 
+// Contents returns the pushed files that have some short digests, of which there may be up to cluster.MaxDigests.
+func (c *Client) Contents(ctx context.Context, digests [][]byte) (*cluster.Secrets, error) {
+	answer := &cluster.Secrets{}
+	return answer, c.brief(ctx, http.MethodGet, cluster.PathSecrets+cluster.ContentsName(digests), nil, answer)
+}
+
 // Mail returns the mail addresses of the cluster.
 func (c *Client) Mail(ctx context.Context) (*mail.Directory, error) {
 	answer := &mail.Directory{}

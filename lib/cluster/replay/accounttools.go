@@ -22,7 +22,7 @@ exec "${0##*/}" "$@"
 func wrapAccountTools(dir string, c *queue.Command, env []string) {
 	at := slices.IndexFunc(env, func(variable string) bool { return strings.HasPrefix(variable, "PATH=") })
 	hasOwnPath := at < 0 || slices.Contains(c.Env, env[at])
-	if dir == "" || hasOwnPath || c.User != "" || strings.HasPrefix(c.Argv[0], "iwx-") || c.Push() != nil {
+	if dir == "" || hasOwnPath || c.User != "" || strings.HasPrefix(c.Argv[0], "iwx-") || c.IsPush() {
 		return
 	}
 	for _, tool := range []string{"useradd", "adduser", "groupadd", "addgroup", "userdel", "deluser", "groupdel", "delgroup"} {

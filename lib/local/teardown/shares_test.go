@@ -74,7 +74,9 @@ func (p *promoted) must(err error) {
 	}
 }
 
-func (p *promoted) write(path, text string) { p.must(atomicfile.WriteWithDir(path, []byte(text), 0o755)) }
+func (p *promoted) write(path, text string) {
+	p.must(atomicfile.WriteWithDir(path, []byte(text), 0o755))
+}
 
 // boot unmounts the share, and mounts it again if systemd would.
 func (p *promoted) boot() {

@@ -135,6 +135,8 @@ func outdated(n *cluster.Node, lastSite uint64, lacked state.LackedPush) string 
 		return fmt.Sprintf("it is missing the latest site changes: its queue is %s", queueState)
 	case lacked.Seq == 0:
 		return ""
+	case lacked.IsSkipped:
+		return fmt.Sprintf("it is missing the files of entry %d, which it has skipped", lacked.Seq)
 	case !isMoving || n.Status.Blocked != nil:
 		return fmt.Sprintf("it is missing the files of entry %d: its queue is %s", lacked.Seq, queueState)
 	case lacked.DuringOutage && queueState != cluster.StateWaiting:

@@ -32,8 +32,8 @@ func all() []conversion {
 		{what: "the tables of an earlier schema, by the files in state/migration", where: "state/migrate.go migrate"},
 		{what: "the deleted sites in the baseline, into a table of their own", where: "state/former.go recordFormerSites"},
 		{what: "the managers of version 0.2.3036 and earlier, which had no ID", where: "state/migrate_servers.go identifyServers"},
-		{what: "the pushes in the log, into an index of their paths", where: "state/pushed.go indexAllPaths"},
-		{what: "the pushes in the log, into an index of those that are in effect", where: "state/pushed.go recordAllPushes"},
+		{what: "the pushes in the log, into an index", where: "state/push.go indexEarlierPushes"},
+		{what: "the pushes with contents, into rules and versions of tracked files", where: "ops/queue/tracked/adopt.go adopt"},
 
 		// Before any zone is read, since the result depends on the settings and the template.
 		{what: "zones, so that they give the same answers under today's rules", where: "desired/zonestate/zonestate.go upgrade"},

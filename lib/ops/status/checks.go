@@ -62,7 +62,7 @@ func (r *inspection) managerChecks() []check {
 		{"zones", r.ask(dnsops.ZoneConditions)},
 		{"maintenance", infallible(r.reportMaintenance)},
 		{"shutdown", r.reportShutdown},
-		{"baseline", r.reportBaseline},
+		{"baseline", r.ask(tracked.Conditions)},
 		{"cron", r.ask(sitehost.CronConditions)},
 		{"held jobs", r.ask(sitehost.HeldJobConditions)},
 		{"crontabs", r.ask(crontabs.CronConditions)},
@@ -184,13 +184,6 @@ func (r *inspection) reportMaintenance() {
 // reportShutdown reports why standby.on_shutdown would have no effect.
 func (r *inspection) reportShutdown() error {
 	list, err := maintenance.ShutdownConditions(r.Ctx, r.Server, &r.Config, r.Nodes)
-	r.Own = append(r.Own, list...)
-	return err
-}
-
-// reportBaseline reports the tracked files that differ between the servers, or that a new node would get in another version.
-func (r *inspection) reportBaseline() error {
-	list, err := tracked.Conditions(r.Ctx, r.Server, askLimit)
 	r.Own = append(r.Own, list...)
 	return err
 }

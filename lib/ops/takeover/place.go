@@ -6,9 +6,9 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/ops/queue/catchup"
+	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/ops/setup"
 	"iwx/lib/queue"
-	"iwx/lib/queue/install"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -33,6 +33,7 @@ func (u *unpacked) nextTerm(here *setup.Host, promoted bool) (server string, bac
 
 // warnOfBacklog says if the new manager lacks the effects of earlier entries. The status repeats that, and any error.
 func warnOfBacklog(here *setup.Host) {
+	catchup.Review(here.Ctx, here.Server)
 	conditions, _ := catchup.Conditions(here.Ctx, here.Server)
 	for _, c := range conditions {
 		here.Warnf("%s", c.Detail)
@@ -67,7 +68,7 @@ func readOwed(ctx context.Context, store *state.Store, manager string) (owedComm
 		return nil
 	}
 	for _, entry := range owed {
-		if entry.Push != nil || entry.Seq == backlog.Begun { // An interrupted entry does not run again.
+		if entry.IsPush || entry.Seq == backlog.Begun { // An interrupted entry does not run again.
 			continue
 		}
 		if err := store.Entries(ctx, state.EntryFilter{After: entry.Seq - 1, Last: entry.Seq}, add); err != nil {
@@ -109,6 +110,11 @@ func (r *rejoining) readPlace() (*setup.FormerManager, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(owed) > 0 {
+		if err := tracked.ProtectOwnPushes(r.Ctx, r.Server); err != nil {
+			r.Warnf("cannot keep this server's own pushes safe from earlier entries: %s", fault.Message(err))
+		}
+	}
 	former := &setup.FormerManager{Start: backlog.Start}
 	former.Head = cluster.WirePosition(head)
 	var commands []string
@@ -117,14 +123,8 @@ func (r *rejoining) readPlace() (*setup.FormerManager, error) {
 			r.Warnf("entry %d was cut short on this server and will not run again; to check it: iwx-queue show %[1]d", entry.Seq)
 			continue
 		}
-		if entry.Restores {
-			if err := (install.Node{Paths: r.Paths}).SaveOwnVersion(r.Ctx, entry.OpID, entry.Push); err != nil {
-				r.Warnf("cannot keep the files of entry %d safe from earlier commands: %s", entry.Seq, fault.Message(err))
-				continue
-			}
-		}
 		former.Owed = append(former.Owed, entry.Seq)
-		if entry.Push == nil {
+		if !entry.IsPush {
 			commands = append(commands, fmt.Sprint(entry.Seq))
 		}
 	}

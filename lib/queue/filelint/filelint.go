@@ -39,8 +39,8 @@ func Within(root, path string) (real, inside string) {
 	return filepath.Join(root, path), path
 }
 
-// resolved returns a path without symbolic links before its last name.
-func resolved(file string) string {
+// Resolved returns a path without symbolic links before its last name.
+func Resolved(file string) string {
 	dir, err := filepath.EvalSymlinks(filepath.Dir(file))
 	if err != nil {
 		return file
@@ -67,8 +67,8 @@ func hasHardLinkIn(info fs.FileInfo, dir string) (found bool) {
 }
 
 // File finds likely mistakes in pushing a file: capabilities and ACLs, which push does not copy, and
-// files that must differ between servers. file is the path on this machine, and inside the path on the
-// nodes.
+// files that must differ between servers. file is the result of Resolved on this machine, and inside the
+// path on the nodes.
 func File(p host.Paths, file, inside string, content []byte) (found []Finding) {
 	for _, a := range []struct{ name, what, remedy string }{
 		{"security.capability", "file capabilities, capabilities(7)", "set them on the nodes too: iwx-queue add -- setcap CAPABILITIES " + queue.Quote(inside)},
@@ -78,10 +78,13 @@ func File(p host.Paths, file, inside string, content []byte) (found []Finding) {
 			found = append(found, Finding{Name: "attributes", Detail: fmt.Sprintf("%s has %s, which push does not copy", inside, a.what), Remedy: a.remedy})
 		}
 	}
+	return append(found, Personal(p, file, inside, content)...)
+}
 
-	// The files that must differ between servers, by the reason. A path with a trailing slash stands
-	// for all files in that directory.
-	perServer := map[string][]string{
+// perServer returns the files that must differ between servers, by the reason. A path with a trailing slash stands for
+// all files in that directory.
+func perServer() map[string][]string {
+	return map[string][]string{
 		"it identifies this server: other servers would be mistaken for it": {
 			"/etc/machine-id", "/var/lib/dbus/machine-id", "/etc/hostname", "/etc/HOSTNAME", "/etc/mailname", "/etc/machine-info", "/etc/hostid",
 			"/etc/iscsi/initiatorname.iscsi", "/etc/nvme/hostid", "/etc/nvme/hostnqn", "/var/lib/systemd/random-seed",
@@ -100,10 +103,16 @@ func File(p host.Paths, file, inside string, content []byte) (found []Finding) {
 			"/etc/passwd-", "/etc/shadow-", "/etc/group-", "/etc/gshadow-",
 		},
 	}
-	_, resolvedInside := Within(p.Root, resolved(file))
-	for why, patterns := range perServer {
+}
+
+// Personal is the part of File that finds a file which must differ between servers.
+func Personal(p host.Paths, file, inside string, content []byte) (found []Finding) {
+	_, resolvedInside := Within(p.Root, file)
+	info, err := os.Lstat(file)
+	isLinked := err == nil && !info.IsDir() && info.Sys().(*syscall.Stat_t).Nlink > 1
+	for why, patterns := range perServer() {
 		for _, pattern := range patterns {
-			if Matches(inside, pattern) || Matches(resolvedInside, pattern) || isHardLinkTo(p.Root, file, pattern) {
+			if Matches(inside, pattern) || Matches(resolvedInside, pattern) || isLinked && isHardLinkTo(p.Root, info, pattern) {
 				return append(found, Finding{
 					Name: "personal", Detail: fmt.Sprintf("%s: %s", inside, why),
 					Remedy: "change it on each node with a command: iwx-queue add -n NODE -- COMMAND",
@@ -144,11 +153,7 @@ func Matches(name, pattern string) bool {
 }
 
 // isHardLinkTo reports whether file is a hard link to a file that matches the pattern.
-func isHardLinkTo(root, file, pattern string) bool {
-	info, err := os.Lstat(file)
-	if err != nil || info.Sys().(*syscall.Stat_t).Nlink < 2 {
-		return false
-	}
+func isHardLinkTo(root string, info fs.FileInfo, pattern string) bool {
 	names, _ := filepath.Glob(filepath.Join(root, pattern))
 	return slices.ContainsFunc(names, func(name string) bool {
 		target, err := filepath.EvalSymlinks(name)
@@ -162,7 +167,7 @@ func isHardLinkTo(root, file, pattern string) bool {
 func CheckNotState(p host.Paths, path string) error {
 	info, err := os.Lstat(path)
 	for _, dir := range []string{p.Lib, p.Run, p.HAProxyRun, p.Health} {
-		if err == nil && (host.Within(path, dir) || host.Within(resolved(path), resolved(dir)) || hasHardLinkIn(info, dir)) {
+		if err == nil && (host.Within(path, dir) || host.Within(Resolved(path), Resolved(dir)) || hasHardLinkIn(info, dir)) {
 			return fault.Hint(fault.New(fault.Usage, "%s is part of iwx's state in %s: it would give the nodes this server's identity", path, dir),
 				"iwx-queued already sends the nodes what they need; to make another server the manager: iwx-cluster-setup restore")
 		}
@@ -178,8 +183,13 @@ const NoticeSize = 512
 
 // Managed reports whether iwx maintains the file on each server by itself. inside is its path on the nodes.
 func Managed(inside string, content []byte) bool {
-	inOwnDir := host.Within(inside, "/etc") && strings.Contains(inside+"/", "/iwx/") && !host.Within(inside, host.At("").Templates)
-	return inOwnDir || generated().Match(content[:min(len(content), NoticeSize)])
+	return IsInOwnDirectory(inside) || generated().Match(content[:min(len(content), NoticeSize)])
+}
+
+// IsInOwnDirectory is the part of Managed that only needs the path.
+func IsInOwnDirectory(inside string) bool {
+	hasName := strings.Contains(inside, "/iwx/") || strings.HasSuffix(inside, "/iwx")
+	return hasName && host.Within(inside, "/etc") && !host.Within(inside, host.At("").Templates)
 }
 
 // CheckDeletable refuses a deleting push of a directory that belongs to the whole system or to the shared storage.

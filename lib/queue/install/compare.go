@@ -12,10 +12,10 @@ import (
 	"path/filepath"
 
 	"iwx/lib/queue"
-	"iwx/lib/queue/baseline"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // Change is an item of a push that differs on a node.
@@ -39,48 +39,37 @@ func (c *Change) isDir() bool { return c.Kind.IsDir() }
 // replaces reports whether the change removes a file or a link, or deletes a directory.
 func (c *Change) replaces() bool { return c.Old != nil && !c.isDir() }
 
-// Compare returns the changes that the push makes on this node, and changes nothing. Unless the push deletes, it fails
-// if the node has something in the way, such as a directory in place of a file.
-func (n Node) Compare(ctx context.Context, p *queue.Push) ([]Change, error) {
-	if p.IsUndo() {
-		return n.compareUndo(ctx, p)
-	}
-	return n.compare(ctx, p.Items, p.Exact, nil)
-}
-
-// compare is Compare for a list of items. reverted has the paths of an undo, which may replace whatever is there.
-func (n Node) compare(ctx context.Context, items []queue.Item, exact bool, reverted map[string]bool) (changes []Change, err error) {
+// Compare returns the changes that a job makes on this node, and changes nothing. It fails if the node has something in
+// the way that the file may not replace, such as a directory.
+func (n Node) Compare(ctx context.Context, job *Job) (changes []Change, err error) {
 	pathOf := map[string]string{} // by target
 	after := map[string]int{}     // Change.After, by path
-	pushed, files := map[string]bool{}, baseline.Files{}
-	files.Prepend(items)
-	for _, it := range items {
-		pushed[filepath.Join(n.Root, it.Path)] = it.Kind != queue.ItemParent
+	pushed := map[string]bool{}
+	for _, file := range job.Files {
+		pushed[filepath.Join(n.Root, file.Path)] = file.Kind != queue.ItemParent
 	}
-	var trees []string
 	owners := ownerCache{}
-	for _, it := range items {
-		if !filepath.IsAbs(it.Path) || filepath.Clean(it.Path) != it.Path {
-			return nil, fault.New(fault.Usage, "path %q is not a normalized absolute path", it.Path)
+	for _, file := range job.Files {
+		if !filepath.IsAbs(file.Path) || filepath.Clean(file.Path) != file.Path {
+			return nil, fault.New(fault.Usage, "path %q is not a normalized absolute path", file.Path)
 		}
-		c := Change{Kind: it.Kind, Path: it.Path, Target: filepath.Join(n.Root, it.Path), After: after[filepath.Dir(it.Path)]}
-		c.content, c.Digest = it.Content, sha256.Sum256(it.Content)
-		inTree := files.Closed(it.Path)
-		_, notLink := os.Readlink(c.Target)
-		unlinks := exact && notLink == nil && it.Kind != queue.ItemParent
-		if c.After == 0 && (it.Kind == queue.ItemGone || inTree || unlinks || reverted[it.Path]) {
-			if gone, err := n.obstacle(it, reverted[it.Path]); err != nil {
+		c := Change{Kind: file.Kind, Path: file.Path, Target: filepath.Join(n.Root, file.Path), After: after[filepath.Dir(file.Path)]}
+		c.content, c.Digest = file.Content, sha256.Sum256(file.Content)
+		if c.After == 0 && file.clears(c.Target) {
+			gone, err := n.obstacle(file.Item, file.Replaces == ReplaceAlways)
+			if err != nil {
 				return nil, err
-			} else if gone != nil {
+			}
+			if gone != nil {
 				changes = append(changes, *gone)
 				c.After = len(changes)
 			}
 		}
-		if after[it.Path] = c.After; it.Kind == queue.ItemGone {
+		if after[file.Path] = c.After; file.Kind == queue.ItemGone {
 			continue
 		}
 		differs := true
-		if c.New, err = owners.attributes(ctx, it); err == nil && c.After == 0 {
+		if c.New, err = owners.attributes(ctx, file.Item); err == nil && c.After == 0 {
 			differs, err = c.inspect(pushed)
 		}
 		if err != nil {
@@ -91,14 +80,13 @@ func (n Node) compare(ctx context.Context, items []queue.Item, exact bool, rever
 				return nil, fault.New(fault.Failed, "cannot write both %s and %s: they are the same file on this node", other, c.Path)
 			}
 			pathOf[c.Target] = c.Path
-		} else if c.Old != nil && (inTree || it.Kind == queue.ItemTree) {
-			trees = append(trees, it.Path)
 		}
 		if differs {
 			changes = append(changes, c)
 		}
 	}
-	extra, err := n.extras(trees, files)
+	swept := lists.Filter(job.Sweep, func(dir string) bool { return after[dir] == 0 })
+	extra, err := n.extras(swept, job.Keeps)
 	return append(changes, extra...), err
 }
 

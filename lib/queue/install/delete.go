@@ -11,26 +11,25 @@ import (
 	"syscall"
 
 	"iwx/lib/queue"
-	"iwx/lib/queue/baseline"
 	"iwx/lib/queue/filelint"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
 
-// Extras returns the paths that only this node has in the pushed directories, and that the push leaves alone.
-func (n Node) Extras(p *queue.Push) ([]string, error) {
-	files := baseline.Files{}
-	files.Prepend(p.Items)
-	dirs := lists.Filter(p.Items, func(it queue.Item) bool { return it.Kind == queue.ItemDir })
-	found, err := n.extras(lists.Map(dirs, func(it queue.Item) string { return it.Path }), files)
+// Extras returns the paths in some directories that a sweep of those would delete. keeps is as in Job.
+func (n Node) Extras(dirs []string, keeps func(path string) bool) ([]string, error) {
+	found, err := n.extras(dirs, keeps)
 	return lists.Map(found, func(c Change) string { return c.Path }), err
 }
 
-// extras returns the changes that delete what the directories contain besides the pushed files.
-func (n Node) extras(dirs []string, pushed baseline.Files) (changes []Change, err error) {
-	s := sweep{Node: n, pushed: pushed}
+// extras returns the changes that delete what the directories contain besides the paths that are kept.
+func (n Node) extras(dirs []string, keeps func(path string) bool) (changes []Change, err error) {
+	s := sweep{Node: n, keeps: keeps, limit: maxExtras}
 	for _, dir := range dirs {
+		if info, err := os.Lstat(filepath.Join(n.Root, dir)); err != nil || !info.IsDir() {
+			continue
+		}
 		found, _ := s.contents(dir)
 		changes = append(changes, found...)
 	}
@@ -48,7 +47,7 @@ func (n Node) obstacle(it queue.Item, force bool) (*Change, error) {
 		it.Kind == queue.ItemLink && !info.IsDir() {
 		return nil, err
 	}
-	s := sweep{Node: n}
+	s := sweep{Node: n, limit: MaxChanged}
 	if _, whole := s.entry(it.Path, info); !whole && !force {
 		return nil, cmp.Or(s.err, fault.New(fault.Failed, "cannot delete %s: iwx or this node needs it, or something in it", it.Path))
 	}
@@ -59,12 +58,16 @@ func (n Node) deletion(path string, info fs.FileInfo) Change {
 	return Change{Kind: queue.ItemGone, Path: path, Target: filepath.Join(n.Root, path), Old: new(attributesOf(info))}
 }
 
+// maxExtras limits the files that only a node has, and that a push deletes there.
+const maxExtras = 5000
+
 // sweep finds what can be deleted. It stops at the first error.
 type sweep struct {
 	Node
-	pushed baseline.Files
-	seen   int
-	err    error
+	keeps func(path string) bool // may be nil
+	limit int                    // of the paths that it looks at
+	seen  int
+	err   error
 }
 
 // contents returns the deletions in a directory, and whether they empty it.
@@ -73,15 +76,15 @@ func (s *sweep) contents(dir string) (changes []Change, all bool) {
 	if err != nil {
 		s.err = err
 	}
-	entries = slices.DeleteFunc(entries, func(entry fs.DirEntry) bool {
-		_, isPushed := s.pushed[filepath.Join(dir, entry.Name())]
-		return isPushed
-	})
-	// Count them first, so that too many are refused before each one is examined.
-	if s.seen += len(entries); s.seen > MaxItems && s.err == nil {
-		s.err = fault.New(fault.Failed, "%s: this node has more than %d files that the manager lacks", dir, MaxItems)
+	found := len(entries)
+	if s.keeps != nil {
+		entries = slices.DeleteFunc(entries, func(entry fs.DirEntry) bool { return s.keeps(dir + "/" + entry.Name()) })
 	}
-	all = true
+	// Count them first, so that too many are refused before each one is examined.
+	if s.seen += len(entries); s.seen > s.limit && s.err == nil {
+		s.err = fault.New(fault.Failed, "%s: this node has more than %d files that the manager lacks", dir, s.limit)
+	}
+	all = len(entries) == found
 	for _, entry := range entries {
 		if s.err != nil {
 			break
@@ -119,7 +122,7 @@ func (n Node) mustStay(path string, info fs.FileInfo) bool {
 	}
 	head := headOf(file)
 	return filelint.Managed(path, head) || filelint.CheckNotState(n.Paths, file) != nil ||
-		slices.ContainsFunc(filelint.File(n.Paths, file, path, head), func(f filelint.Finding) bool { return f.Name == "personal" })
+		filelint.Personal(n.Paths, filelint.Resolved(file), path, head) != nil
 }
 
 // headOf returns the beginning of a file, or of a link's target. Anything else has no content.
@@ -132,12 +135,6 @@ func headOf(file string) []byte {
 	defer f.Close()
 	head, _ := io.ReadAll(io.LimitReader(f, filelint.NoticeSize))
 	return head
-}
-
-// IsManaged reports whether iwx writes a file on each server, or the file that a link leads to.
-func (n Node) IsManaged(path string) bool {
-	head := headOf(filepath.Join(n.Root, path))
-	return head != nil && filelint.Managed(path, head)
 }
 
 // IsOwn reports whether a path belongs to this server alone, so that no push would delete it on a node.

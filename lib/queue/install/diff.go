@@ -2,42 +2,35 @@ package install
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 
 	"github.com/rogpeppe/go-internal/diff"
 
 	"iwx/lib/queue"
+	"iwx/lib/queue/filelint"
 )
 
 // maxDiff is the length of a Diff, in bytes, beyond which it only names the files.
 const maxDiff = 1 << 20
 
-// Diff describes what the push would change on this node: a line for each change, and a unified diff for the text files
-// that it would replace, unless they are secret. It changes nothing, and is empty if the push would not either.
-func (n Node) Diff(ctx context.Context, p *queue.Push, secret bool) ([]byte, error) {
-	changes, err := n.Compare(ctx, p)
-	if err != nil {
-		return nil, err
-	}
-	isSecret := map[string]bool{}
-	for _, item := range p.Items {
-		isSecret[item.Path] = item.Secret
-	}
+// Diff describes the result of Compare: a line for each change, and a unified diff for the text files that it replaces.
+// It shows no content of a file that is secret, or that not everybody can read, before or after the change.
+func (n Node) Diff(changes []Change, isSecret func(path string) bool) (_ []byte, err error) {
 	var b bytes.Buffer
 	for _, c := range changes {
 		path := queue.Quote(c.Path)
 		_, notLink := os.Readlink(c.Target)
 		var old []byte
 		if c.replaces() && c.Kind != queue.ItemGone {
-			if old, err = c.oldContent(MaxEntry + 1); err != nil {
+			if old, err = c.oldContent(MaxFile + 1); err != nil {
 				return nil, err
 			}
 		}
 		switch {
 		case c.Kind == queue.ItemGone:
-			fmt.Fprintf(&b, "%s%s\n", path, deletedSuffix)
+			fmt.Fprintf(&b, "%s: deleted\n", path)
 		case c.Kind == queue.ItemLink && c.Old == nil:
 			fmt.Fprintf(&b, "%s: new link to %s\n", path, queue.Quote(string(c.content)))
 		case c.Old == nil && c.isDir():
@@ -53,7 +46,9 @@ func (n Node) Diff(ctx context.Context, p *queue.Push, secret bool) ([]byte, err
 		default:
 			c.diffAttributes(&b)
 			if !c.isDir() && !bytes.Equal(old, c.content) {
-				c.diffContent(&b, old, secret || isSecret[c.Path])
+				target := Resolve(n.Root, c.Path)
+				isPublic := c.Old.Mode&c.New.Mode&0o004 != 0 && IsSearchable(n.Root, queue.Parent(target))
+				c.diffContent(&b, old, !isPublic || isSecret(c.Path) || isSecret(target))
 			}
 		}
 	}
@@ -80,9 +75,30 @@ func (c *Change) diffContent(b *bytes.Buffer, old []byte, secret bool) {
 		return
 	}
 	_, text, _ := bytes.Cut(diff.Diff(path+" (node)", old, path+" (manager)", c.content), []byte("\n")) // after the "diff" line
-	if len(old) > MaxEntry || b.Len()+len(text) > maxDiff {
+	if len(old) > MaxFile || b.Len()+len(text) > maxDiff {
 		fmt.Fprintf(b, "%s: the content differs; too much to show\n", path)
 		return
 	}
 	b.Write(text)
+}
+
+// Resolve returns where a path leads on the server below root, or the path itself if it dangles.
+func Resolve(root, path string) string {
+	target, err := filepath.EvalSymlinks(filepath.Join(root, path))
+	if err != nil {
+		return path
+	}
+	_, inside := filelint.Within(root, target)
+	return inside
+}
+
+// IsSearchable reports whether everybody can enter a directory. Its path must have no symbolic links.
+func IsSearchable(root, dir string) bool {
+	for ; dir != ""; dir = queue.Parent(dir) {
+		info, err := os.Stat(root + dir)
+		if err != nil || info.Mode()&0o001 == 0 {
+			return false
+		}
+	}
+	return true
 }

@@ -35,19 +35,16 @@ func ParseMode(s string) (uint32, error) {
 	return uint32(mode), nil
 }
 
-// apply gives an open file the attributes, and syncs it. The mode comes second, since chown(2) clears set-user-ID.
+// apply gives an open file the attributes. The mode comes second, since chown(2) clears set-user-ID.
 func (a Attributes) apply(f *os.File) error {
 	if err := f.Chown(int(a.UID), int(a.GID)); err != nil {
 		return err
 	}
-	if err := syscall.Fchmod(int(f.Fd()), a.Mode); err != nil {
-		return err
-	}
-	return f.Sync()
+	return syscall.Fchmod(int(f.Fd()), a.Mode)
 }
 
-// create writes a file that must not exist.
-func create(path string, content io.Reader, a Attributes) error {
+// create writes a file that must not exist, and with flush also to the disk.
+func create(path string, content io.Reader, a Attributes, flush bool) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
@@ -56,7 +53,10 @@ func create(path string, content io.Reader, a Attributes) error {
 	if _, err := io.Copy(f, content); err != nil {
 		return err
 	}
-	return a.apply(f)
+	if err := a.apply(f); err != nil || !flush {
+		return err
+	}
+	return f.Sync()
 }
 
 func symlink(path, target string, a Attributes) error {
@@ -72,7 +72,10 @@ func setDirectory(path string, a Attributes) error {
 		return err
 	}
 	defer dir.Close()
-	return a.apply(dir)
+	if err := a.apply(dir); err != nil {
+		return err
+	}
+	return dir.Sync()
 }
 
 // openRegular opens a file for reading. It neither follows a link nor waits for a FIFO that has just taken its place.

@@ -1,5 +1,5 @@
-// Package install carries out iwx-queue push. On the manager it reads the files (Reader). On a node it compares them
-// with those that are there (Node.Compare), and replaces all of them or none, even across a crash (Node.Install).
+// Package install reads and writes the files of pushes. A Scanner describes those of a server. Node.Compare finds what a Job
+// changes there, and Node.Install replaces all of those files or none, even across a crash.
 package install
 
 import (
@@ -27,14 +27,7 @@ import (
 )
 
 // Node is a server that receives pushed files. The caller runs one push at a time.
-type Node struct {
-	host.Paths
-
-	// These are only needed for an undo.
-	Start  uint64                // the number of its first own entry
-	Passed func(queue.OpID) bool // whether an entry was skipped or cancelled for it
-	Done   func(queue.OpID) bool // whether it counts as done without having run, as on the manager that queued it
-}
+type Node struct{ host.Paths }
 
 // KeptIn returns the directory in which a node keeps the files that an entry has replaced, each under its full path.
 func KeptIn(p host.Paths, op queue.OpID) string {
@@ -45,27 +38,55 @@ func KeptIn(p host.Paths, op queue.OpID) string {
 // check has passed; that second save commits the push. Unlike JSON, gob keeps file names that are not UTF-8.
 type journal struct {
 	Op        queue.OpID
-	Changes   []Change // of a push that has not ended
-	Reloads   bool     // that push has a reload command
+	Changes   []Change     // of a push that has not ended
+	Reloaded  host.PathSet // the paths for which that push has a reload
 	Committed bool
 
-	Pending map[string]bool       // paths that have changed, and whose reload has not succeeded yet
-	Pushed  map[string]queue.Hash // on the manager: the items as they were last pushed, by path
+	Pending map[string]bool // paths that have changed, and whose reload has not succeeded yet
+	Mark    Mark
+}
+
+// Mark says how far a server's tracked files have come.
+type Mark struct {
+	Server  string     // its ID
+	Start   uint64     // its first own entry; the mark of another installation does not count
+	Reached queue.OpID // the last entry that has installed files
+	Through queue.OpID // the entry whose files those were, which is later if the server has taken a correction early
+}
+
+// Mark returns the mark of a server whose first own entry is start.
+func (n Node) Mark(server string, start uint64) (Mark, error) {
+	j, err := loadJournal(n.Paths)
+	if err != nil || j.Mark.Server != server || j.Mark.Start != start {
+		return Mark{Server: server, Start: start}, err
+	}
+	return j.Mark, nil
+}
+
+// SetMark replaces the mark, for files that have changed in another way than by Install.
+func (n Node) SetMark(mark Mark) error {
+	j, err := loadJournal(n.Paths)
+	if err != nil {
+		return err
+	}
+	j.Mark = mark
+	return j.save(n.Paths)
 }
 
 func journalFile(p host.Paths) string { return filepath.Join(p.Replaced, "journal") }
 
 func loadJournal(p host.Paths) (*journal, error) {
-	j := &journal{Pending: map[string]bool{}, Pushed: map[string]queue.Hash{}}
-	if err := readGob(journalFile(p), j); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	j := &journal{Pending: map[string]bool{}}
+	if err := ReadGob(journalFile(p), j); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fault.Hint(fmt.Errorf("cannot read %s: %w", journalFile(p), err), "if it is damaged, remove it")
 	}
 	return j, nil
 }
 
-func (j *journal) save(p host.Paths) error { return writeGob(journalFile(p), j) }
+func (j *journal) save(p host.Paths) error { return WriteGob(journalFile(p), j) }
 
-func readGob(path string, value any) error {
+// ReadGob reads a file that WriteGob has written.
+func ReadGob(path string, value any) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return err
@@ -73,7 +94,8 @@ func readGob(path string, value any) error {
 	return gob.NewDecoder(bytes.NewReader(data)).Decode(value)
 }
 
-func writeGob(path string, value any) error {
+// WriteGob replaces a private file with a value, and creates its directory if necessary.
+func WriteGob(path string, value any) error {
 	var b bytes.Buffer
 	if err := gob.NewEncoder(&b).Encode(value); err != nil {
 		return err
@@ -86,43 +108,32 @@ func writeGob(path string, value any) error {
 	return atomicfile.Write(path, b.Bytes(), 0o600)
 }
 
-// Install writes the files of the push that differ, and runs its check and its reload with shell. If writing or the
+// Shell runs a check or a reload.
+type Shell func(line string) error
+
+// Install writes the files of a job that differ, and runs all of its checks and then all of its reloads. If writing or a
 // check fails, it restores everything. It lists the files that it has replaced or deleted on out; see ReadOutput.
 // Repeating it is safe.
-func (n Node) Install(ctx context.Context, op queue.OpID, p *queue.Push, shell func(line string) error, out io.Writer) error {
-	j, err := loadJournal(n.Paths)
+func (n Node) Install(ctx context.Context, job *Job, shell Shell, out io.Writer) error {
+	j, err := n.recoverJournal(job.Op, out)
 	if err != nil {
 		return err
 	}
-	// Clean up after a crash. An earlier entry that was cut short has since been skipped or marked as done, so the
-	// operator has accepted its files as they are.
-	switch {
-	case j.Changes == nil:
-	case j.Op == op && !j.Committed:
-		err = n.rollBack(j)
-	default:
-		err = n.commit(j, out)
-	}
-	if err != nil {
+	j.Op, j.Reloaded, j.Committed = job.Op, job.reloaded(), false
+	if j.Changes, err = n.Compare(ctx, job); err != nil {
 		return err
 	}
-
-	j.Op, j.Reloads, j.Committed = op, p.Reload != "", false
-	if j.Changes, err = n.Compare(ctx, p); err != nil {
-		return err
+	if j.Changes != nil {
+		n.chooseStashes(j, job)
+		if err := j.save(n.Paths); err != nil {
+			return err
+		}
 	}
-	n.chooseStashes(j, p)
-	if err := j.save(n.Paths); err != nil {
-		return err
-	}
-	what, was := "files", "were"
-	if named := p.Named(); len(named) == 1 && named[0].Kind == queue.ItemFile {
-		what, was = filepath.Join(n.Root, named[0].Path), "was"
-	}
+	what, was := job.describe(n.Root)
 	cause := j.write()
 	if cause != nil {
 		err = fault.Errorf("%w; nothing was changed", cause)
-	} else if cause = shell(p.Check); cause != nil {
+	} else if cause = job.check(shell); cause != nil {
 		err = fault.Errorf("the check failed, so the old %s %s restored: %w", what, was, cause)
 	}
 	if err != nil {
@@ -131,21 +142,42 @@ func (n Node) Install(ctx context.Context, op queue.OpID, p *queue.Push, shell f
 		}
 		return err
 	}
+
+	if job.Mark != (Mark{}) {
+		j.Mark = job.Mark
+	}
 	if err := n.commit(j, out); err != nil {
 		return err
 	}
+	pending := len(j.Pending)
+	failure := job.reload(j.Pending, shell)
+	if len(j.Pending) != pending {
+		err = j.save(n.Paths)
+	}
+	if failure != nil {
+		return fault.Errorf("%s %s installed, but the reload failed: %w", what, was, failure)
+	}
+	return err
+}
 
-	pending := lists.Filter(slices.Collect(maps.Keys(j.Pending)), p.Covers())
-	if p.Reload == "" || p.IfChanged && pending == nil {
-		return nil
+// Recover cleans up after a crash, so that the files are as before or as after the interrupted push. op is the entry that
+// is about to run.
+func (n Node) Recover(op queue.OpID, out io.Writer) error {
+	_, err := n.recoverJournal(op, out)
+	return err
+}
+
+func (n Node) recoverJournal(op queue.OpID, out io.Writer) (*journal, error) {
+	j, err := loadJournal(n.Paths)
+	switch {
+	case err != nil || j.Changes == nil:
+		return j, err
+	case !j.Committed && !op.After(j.Op):
+		return j, n.rollBack(j)
 	}
-	if err := shell(p.Reload); err != nil {
-		return fault.Errorf("%s %s installed, but the reload failed: %w", what, was, err)
-	}
-	for _, path := range pending {
-		delete(j.Pending, path)
-	}
-	return j.save(n.Paths)
+	// An earlier entry that was cut short has since been skipped or marked as done, so the operator has accepted its
+	// files as they are.
+	return j, n.commit(j, out)
 }
 
 // write makes the changes. Whatever takes time or space comes first, so that the files then change almost at once.
@@ -161,7 +193,7 @@ func (j *journal) write() error {
 		case c.Kind == queue.ItemGone:
 			err = move(c.Target, j.oldFile(i))
 		case c.Kind == queue.ItemFile:
-			err = create(j.newFile(i), bytes.NewReader(c.content), c.New)
+			err = create(j.newFile(i), bytes.NewReader(c.content), c.New, !j.isLarge())
 		case c.Kind == queue.ItemLink:
 			err = symlink(j.newFile(i), string(c.content), c.New)
 		case c.Old == nil:
@@ -228,11 +260,11 @@ func (n Node) rollBack(j *journal) (err error) {
 // commit makes the changes final, and moves the old files to KeptIn.
 func (n Node) commit(j *journal, out io.Writer) error {
 	if j.Changes == nil {
-		return n.saveReceipt(j)
+		return j.save(n.Paths)
 	}
 	j.Committed = true
 	for _, c := range j.Changes {
-		if j.Reloads && c.Kind != queue.ItemParent {
+		if c.Kind != queue.ItemParent && j.Reloaded.Covers(c.Path) {
 			j.Pending[c.Path] = true
 		}
 	}
@@ -242,6 +274,7 @@ func (n Node) commit(j *journal, out io.Writer) error {
 	if err := n.saveReceipt(j); err != nil {
 		return err
 	}
+	isDeleted := lists.Set(Deleted(j.Changes))
 	for i, c := range j.Changes {
 		if err := atomicfile.Remove(j.newFile(i)); err != nil {
 			return err
@@ -261,7 +294,7 @@ func (n Node) commit(j *journal, out io.Writer) error {
 		if err != nil {
 			return fmt.Errorf("cannot keep the old %s: %w", c.Path, err)
 		}
-		if deletes(j.Changes, i) {
+		if isDeleted[c.Path] {
 			fmt.Fprintf(out, "%s%s%s%s\n", deletedPrefix, queue.Quote(c.Path), deletedInfix, queue.Quote(kept))
 		} else {
 			fmt.Fprintf(out, "%s%s as %s\n", replacedPrefix, queue.Quote(c.Path), queue.Quote(kept))
@@ -278,9 +311,12 @@ func (n Node) end(j *journal) error {
 	for _, stash := range j.stashes() {
 		_ = os.Remove(stash) // It is empty by now, and harmless if it stays.
 	}
-	j.Changes = nil
+	j.Changes, j.Reloaded = nil, nil
 	return j.save(n.Paths)
 }
+
+// isLarge reports whether flushing the file systems takes less time than flushing each file.
+func (j *journal) isLarge() bool { return len(j.Changes) > 100 }
 
 // sync makes the names in the directories of the changes durable. The stashes come first, so that no old file is lost.
 func (j *journal) sync() error {
@@ -289,8 +325,13 @@ func (j *journal) sync() error {
 		dirs = append(dirs, stash, filepath.Dir(stash))
 	}
 	dirs = append(dirs, lists.Unique(lists.Map(j.Changes, func(c Change) string { return filepath.Dir(c.Target) }))...)
+	flush := atomicfile.SyncDir
+	if j.isLarge() {
+		flush = atomicfile.SyncFileSystem
+		dirs = slices.Collect(maps.Values(lists.ByKey(dirs, mountOf)))
+	}
 	for _, dir := range dirs {
-		if err := atomicfile.SyncDir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
+		if err := flush(dir); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
 			return err
 		}
 	}

@@ -3,6 +3,7 @@ package install
 import (
 	"context"
 	"crypto/md5"
+	"crypto/sha256"
 	"encoding/hex"
 	"maps"
 	"os"
@@ -11,13 +12,12 @@ import (
 	"strings"
 
 	"iwx/lib/queue"
-	"iwx/lib/queue/baseline"
 	"iwx/lib/sys/command"
 )
 
-// Packaged returns those of the files that are still as a package has installed them. files is a result of Versions.
+// Packaged reports for each of the files that belongs to a package whether it is still as that has installed it.
 // A package manager that is missing or fails knows no files.
-func (n Node) Packaged(ctx context.Context, files baseline.Files) map[string]bool {
+func (n Node) Packaged(ctx context.Context, files Files) map[string]bool {
 	stock := n.packageDigests(ctx, files)
 	packaged := map[string]bool{}
 	for path, version := range files {
@@ -28,15 +28,15 @@ func (n Node) Packaged(ctx context.Context, files baseline.Files) map[string]boo
 		if err != nil {
 			continue
 		}
-		sum := md5.Sum(content)
-		packaged[path] = stock[path] == hex.EncodeToString(sum[:]) || stock[path] == hex.EncodeToString(version.Content)
+		short, long := md5.Sum(content), sha256.Sum256(content)
+		packaged[path] = stock[path] == hex.EncodeToString(short[:]) || stock[path] == hex.EncodeToString(long[:])
 	}
 	return packaged
 }
 
 // packageDigests returns the digests that dpkg(1), ucf(1) and rpm(8) have recorded for configuration files, by path.
 // They are MD5 for the first two, and SHA-256 for the last.
-func (n Node) packageDigests(ctx context.Context, files baseline.Files) map[string]string {
+func (n Node) packageDigests(ctx context.Context, files Files) map[string]string {
 	digests := map[string]string{}
 	database := filepath.Join("/", n.Root, "var/lib/dpkg")
 	conffiles, _ := command.Run(ctx, "dpkg-query", "--admindir="+database, "--show", "--showformat=${Conffiles}\n")

@@ -9,7 +9,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/queue"
 	"iwx/lib/sys/lists"
 )
 
@@ -49,9 +48,9 @@ func (j *journal) stashes() (dirs []string) {
 // That is the one among iwx's own files, or else one at the top of the file system. If the push covers that directory
 // or writes into it, files are copied to iwx's stash. Only a directory stays beside its old name then, because moving it
 // to another file system could be cut short.
-func (n Node) chooseStashes(j *journal, p *queue.Push) {
+func (n Node) chooseStashes(j *journal, job *Job) {
 	name := fmt.Sprintf("%s%d-%d", hiddenPrefix, j.Op.Epoch, j.Op.Seq)
-	ownMount, covers := mountOf(n.Lib), p.Covers()
+	ownMount, covers := mountOf(n.Lib), job.paths().Covers
 	for i := range j.Changes {
 		change := &j.Changes[i]
 		if !change.replaces() {

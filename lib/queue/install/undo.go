@@ -1,7 +1,7 @@
 package install
 
 import (
-	"context"
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -10,12 +10,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"iwx/lib/queue"
-	"iwx/lib/queue/baseline"
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 )
 
 // receipt has what an entry has changed on this node, by path. It is kept with the replaced files.
@@ -28,7 +27,7 @@ func (n Node) receiptFile(op queue.OpID) string {
 // saveReceipt adds the journal's changes to the receipt of their entry. A path that changes twice keeps its first state.
 func (n Node) saveReceipt(j *journal) error {
 	r := receipt{}
-	if err := readGob(n.receiptFile(j.Op), &r); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := ReadGob(n.receiptFile(j.Op), &r); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	for _, c := range j.Changes {
@@ -37,54 +36,76 @@ func (n Node) saveReceipt(j *journal) error {
 		}
 		r[c.Path] = c
 	}
-	return writeGob(n.receiptFile(j.Op), r)
+	return WriteGob(n.receiptFile(j.Op), r)
 }
 
-// compareUndo returns the changes that revert a push. It fails if one of its files has changed again since.
-func (n Node) compareUndo(ctx context.Context, p *queue.Push) ([]Change, error) {
-	r, files, reverted := receipt{}, baseline.Files{}, map[string]bool{}
-	// A node that has no files of its own from before the push gets those of the baseline.
-	wasDone := atomicfile.IsMissing(n.receiptFile(p.Undoes)) && n.Done != nil && n.Done(p.Undoes)
-	if p.Undoes.Seq < n.Start || wasDone || atomicfile.Exists(n.ownVersionFile(p.Undoes)) {
-		files.Prepend(p.Items)
-	}
-	// A push that was corrected may have succeeded here, and its broken files must not come back.
-	for _, seq := range append(slices.Clone(p.Corrects), p.Undoes.Seq) {
-		op, part := queue.OpID{Epoch: p.Undoes.Epoch, Seq: seq}, receipt{}
-		if err := readGob(n.receiptFile(op), &part); errors.Is(err, fs.ErrNotExist) && op == p.Undoes && !n.Passed(op) {
-			return nil, fault.New(fault.Failed, "this node has no record of what entry %d changed: it is too old", seq)
-		} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, err
-		}
-		former, err := n.former(ctx, op, part)
-		if err != nil {
-			return nil, fmt.Errorf("cannot restore the files in %s: %w", KeptIn(n.Paths, op), err)
-		}
-		files.Prepend(former)
-		maps.Copy(r, part)
-	}
-	for path, c := range r {
-		reverted[path] = c.Target == filepath.Join(n.Root, path) // Otherwise the push has followed a link.
-	}
-	changes, err := n.compare(ctx, files.Items(), false, reverted)
-	if err != nil || changes == nil { // An earlier attempt may have reverted everything, and then failed to reload.
-		return nil, err
-	}
-	for _, path := range slices.Sorted(maps.Keys(r)) {
-		if made := r[path]; !made.holds() {
-			return nil, fault.New(fault.Failed, "%s has changed since entry %d", path, p.Undoes.Seq)
+// Receipts returns the entries from first on that have changed files on this node, in order.
+func (n Node) Receipts(first queue.OpID) ([]queue.OpID, error) {
+	dirs, err := atomicfile.ReadDir(n.Replaced)
+	var ops []queue.OpID
+	for _, dir := range dirs {
+		op, err := queue.ParseOpID(strings.Replace(dir.Name(), "-", ":", 1))
+		if err == nil && !first.After(op) {
+			ops = append(ops, op)
 		}
 	}
-	return changes, nil
+	slices.SortFunc(ops, func(a, b queue.OpID) int { return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.Seq, b.Seq)) })
+	return ops, err
 }
 
-// former returns the paths of a receipt as they were before.
-func (n Node) former(ctx context.Context, op queue.OpID, r receipt) ([]queue.Item, error) {
-	kept := Reader{Paths: host.At(KeptIn(n.Paths, op)), maxFile: maxTotal}
-	if err := kept.Read(ctx, nil); err != nil {
-		return nil, err
+// Saved returns the wanted files as this node had them before some entries changed them, by path. changed has those
+// that are no longer as the entries have left them.
+func (n Node) Saved(ops []queue.OpID, isWanted func(path string) bool) (saved map[string]File, changed []string, err error) {
+	saved = map[string]File{}
+	latest := receipt{}
+	for _, op := range slices.Backward(ops) {
+		part := receipt{}
+		if err := ReadGob(n.receiptFile(op), &part); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, nil, err
+		}
+		maps.DeleteFunc(part, func(path string, _ Change) bool { return !isWanted(path) })
+		former := savedFiles{dir: KeptIn(n.Paths, op)}
+		if err := former.addReceipt(part); err != nil {
+			return nil, nil, fmt.Errorf("cannot restore the files in %s: %w", former.dir, err)
+		}
+		for _, item := range former.items {
+			file := File{Item: item}
+			if change, has := part[item.Path]; has && change.Target == filepath.Join(n.Root, item.Path) {
+				file.Replaces = ReplaceAlways // Otherwise the push has followed a link.
+			}
+			saved[item.Path] = file
+		}
+		maps.DeleteFunc(part, func(path string, _ Change) bool { return latest.hasCleared(queue.Parent(path)) })
+		maps.Copy(part, latest)
+		latest = part
 	}
-	var items []queue.Item
+	for _, path := range slices.Sorted(maps.Keys(latest)) {
+		if change := latest[path]; !change.holds() {
+			changed = append(changed, path)
+		}
+	}
+	return saved, changed, nil
+}
+
+// hasCleared reports whether a directory, or one above it, was deleted or replaced.
+func (r receipt) hasCleared(dir string) bool {
+	for ; dir != ""; dir = queue.Parent(dir) {
+		if change, has := r[dir]; has && !change.isDir() {
+			return true
+		}
+	}
+	return false
+}
+
+// savedFiles reads what a node has kept of one entry.
+type savedFiles struct {
+	dir   string
+	items []queue.Item
+	size  int
+}
+
+// addReceipt adds the paths of a receipt as they were before.
+func (s *savedFiles) addReceipt(r receipt) error {
 	gone := map[string]bool{}
 	for _, path := range slices.Backward(slices.Sorted(maps.Keys(r))) {
 		switch c := r[path]; {
@@ -92,17 +113,39 @@ func (n Node) former(ctx context.Context, op queue.OpID, r receipt) ([]queue.Ite
 			// A new directory stays if something else has been put into it.
 			entries, _ := os.ReadDir(c.Target)
 			if !c.isDir() || !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !gone[filepath.Join(path, e.Name())] }) {
-				gone[path], items = true, append(items, queue.Item{Kind: queue.ItemGone, Path: path})
+				gone[path], s.items = true, append(s.items, queue.Gone(path))
 			}
 		case c.isDir() && c.After == 0:
-			items = append(items, queue.Item{Kind: queue.ItemDir, Path: path, Mode: c.Old.Mode, UID: c.Old.UID, GID: c.Old.GID})
+			s.items = append(s.items, queue.Item{Kind: queue.ItemDir, Path: path, Mode: c.Old.Mode, UID: c.Old.UID, GID: c.Old.GID})
 		default:
-			if err := kept.add(ctx, path); err != nil {
-				return nil, err
+			if err := filepath.Walk(filepath.Join(s.dir, path), s.addFile); err != nil {
+				return err
 			}
 		}
 	}
-	return append(items, kept.Items...), nil
+	return nil
+}
+
+// addFile is a filepath.WalkFunc.
+func (s *savedFiles) addFile(file string, info fs.FileInfo, err error) error {
+	if err != nil {
+		return err
+	}
+	attributes := attributesOf(info)
+	item := queue.Item{Kind: kindOf(info), Path: strings.TrimPrefix(file, s.dir), Mode: attributes.Mode, UID: attributes.UID, GID: attributes.GID}
+	if s.size += int(info.Size()); s.size > MaxTotal {
+		return fmt.Errorf("they exceed the limit of %s", human.Size(MaxTotal))
+	}
+	switch item.Kind {
+	case queue.ItemFile:
+		item.Content, err = os.ReadFile(file)
+	case queue.ItemLink:
+		var target string
+		target, err = os.Readlink(file)
+		item.Content = []byte(target)
+	}
+	s.items = append(s.items, item)
+	return err
 }
 
 // holds reports whether the node still has the result of the change.
@@ -117,6 +160,6 @@ func (c *Change) holds() bool {
 	if c.isDir() {
 		return info.IsDir()
 	}
-	content, err := c.oldContent(MaxEntry + 1)
+	content, err := c.oldContent(MaxFile + 1)
 	return err == nil && sha256.Sum256(content) == c.Digest
 }

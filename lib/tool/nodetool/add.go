@@ -11,6 +11,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/pki"
+	"iwx/lib/condition"
 	"iwx/lib/converge/storage"
 	"iwx/lib/local"
 	"iwx/lib/ops/queue/tracked"
@@ -129,9 +130,14 @@ func (v *addVerb) invitation(c *cli.Context, server *local.Server) (_ *cluster.T
 
 // warnOfStaleFiles names the files of which the new node would get another version than the servers have.
 func warnOfStaleFiles(c *cli.Context, server *local.Server) {
-	conditions, failure := tracked.Conditions(c, server, 10*time.Second)
-	if failure != nil {
-		c.Warnf("%s", fault.Message(failure))
+	set, err := tracked.Load(c, server)
+	var conditions []condition.Condition
+	if err == nil {
+		conditions, err = set.Unpushed(c)
+	}
+	if err != nil {
+		c.Warnf("cannot compare the tracked files: %s", fault.Message(err))
+		return
 	}
 	for _, found := range conditions {
 		c.Warnf("%s", found.Describe(c.Now()))
@@ -139,11 +145,7 @@ func warnOfStaleFiles(c *cli.Context, server *local.Server) {
 			c.Hint(found.Hint)
 		}
 	}
-	untracked, err := tracked.EarlierPaths(c, server)
-	if err != nil {
-		c.Warnf("cannot tell which pushed files the new node would lack: %s", fault.Message(err))
-	}
-	if len(untracked) > 0 {
+	if untracked := set.UntrackedPaths(); len(untracked) > 0 {
 		c.Warnf("the new node will not get these files, which were pushed without being tracked: %s", queue.Join(untracked))
 		c.Hint("to track them, push them again with their --check and --reload; iwx-queue list --all shows the earlier pushes")
 	}

@@ -23,9 +23,9 @@ const readOnly = "the queue can only be changed on the manager"
 type addVerb struct {
 	targetFlags
 	commandFlags
-	User  *string `placeholder:"USER" complete:"user" empty:"" help:"Run as this user instead of root."`
-	Umask string  `default:"022" placeholder:"MASK" help:"File mode creation mask, in octal."`
-	JSON  bool    `name:"json" xor:"stdout" help:"Print the entry numbers as JSON."`
+	User  string `placeholder:"USER" complete:"user" help:"Run as this user instead of root."`
+	Umask string `default:"022" placeholder:"MASK" help:"File mode creation mask, in octal."`
+	JSON  bool   `name:"json" xor:"stdout" help:"Print the entry numbers as JSON."`
 	waitFlags
 	cli.Yes
 	Command cli.Argv `arg:"" passthrough:"partial" complete:"command" help:"The command and its arguments, one quoted line for the shell, or - to read one command per line."`
@@ -47,9 +47,6 @@ func (v *addVerb) Run(c *cli.Context) error {
 	lines, err := v.readCommands(c, server)
 	if err != nil {
 		return err
-	}
-	if v.User != nil && *v.User == "" {
-		c.Warnf("--user is empty: running as root")
 	}
 	if err := lintCommands(c, server, v.Yes, lines, misplacedFlags(c, v.Command)...); err != nil {
 		return err
@@ -147,9 +144,7 @@ func (v *addVerb) buildCommand(server *local.Server, argv []string, stdin []byte
 		return nil, fault.New(fault.Usage, "umask %q is not an octal number from 0 to 0777", v.Umask)
 	}
 	command.Umask = uint32(mask)
-	if v.User != nil {
-		command.User = *v.User
-	}
+	command.User = v.User
 	return command, nil
 }
 

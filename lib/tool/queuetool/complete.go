@@ -204,16 +204,14 @@ func (o *offers) cancellableEntries() []cli.Candidate {
 
 // undoableEntries offers those of the newest pushes that are neither undone nor superseded.
 func (o *offers) undoableEntries() []cli.Candidate {
-	var recent []queue.Record
-	filter := state.EntryFilter{Kind: queue.KindCommand, Newest: true, Limit: completeEntries, Matches: (*queue.Record).IsUndoable}
-	_ = o.server.Store.Entries(o.c, filter, func(r *queue.Record) error {
-		recent = append(recent, *r)
+	history, err := o.server.Store.Revisions(o.c)
+	if err != nil {
 		return nil
-	})
+	}
 	var numbers []uint64
-	for _, r := range recent {
-		if pushes.IsInEffect(o.c, o.server, &r, o.members) {
-			numbers = append(numbers, r.Seq)
+	for _, entry := range slices.Backward(history.Entries[max(len(history.Entries)-completeEntries, 0):]) {
+		if entry.Kind == queue.RevisionPush && entry.Seq != 0 && pushes.CheckInEffect(history, entry) == nil {
+			numbers = append(numbers, entry.Seq)
 		}
 	}
 	return o.numbered(numbers)

@@ -111,7 +111,7 @@ func TestInstallBringsTheOldFileBack(t *testing.T) {
 
 func TestInstallRefuses(t *testing.T) {
 	r := newNode(t)
-	r.want("! iwx-queue: install is an internal command that runs on nodes: IWX_OP_ID is not set\n! hint: iwx-queue push FILE\nexit 2\n",
+	r.want("! iwx-queue: this is an internal command that runs on nodes: IWX_OP_ID is not set\n! hint: iwx-queue push FILE\nexit 2\n",
 		"install", "--path", "/etc/conf", "--mode", "0644")
 	t.Setenv("IWX_OP_ID", "7")
 	r.want("! iwx-queue: op id \"7\" is not EPOCH:SEQ\nexit 2\n", "install", "--path", "/etc/conf", "--mode", "0644")
@@ -140,8 +140,12 @@ func TestPushTakesTheFileAsItIs(t *testing.T) {
 		rec, err := r.store.Record(t.Context(), uint64(i+1))
 		r.ok(err)
 		command, line := decodeCommand(rec.Body, false)
-		if line != "iwx-queue push /etc/set" || command.Push().Named()[0].Mode != 0o2750 || !command.Rerun || string(command.Stdin) != "content" {
-			t.Errorf("%s (rerun %v, %q)", line, command.Rerun, command.Stdin)
+		history, err := r.store.Revisions(t.Context())
+		r.ok(err)
+		version := history.State(rec.Seq, nil).Version("/etc/set")
+		content, _, err := r.store.FileContent(t.Context(), version.Content)
+		if line != "iwx-queue push /etc/set" || version.Mode != 0o2750 || !command.Rerun || string(content) != "content" {
+			t.Errorf("%s (rerun %v, mode %o, %q, %v)", line, command.Rerun, version.Mode, content, err)
 		}
 	}
 }

@@ -2,7 +2,6 @@ package queuetool
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -122,7 +121,7 @@ func (l *lister) fill(v *listVerb) error {
 	case v.Failed:
 		return l.printNumbers(entries.HaltingEntries(l.fleet.Nodes))
 	case v.Baseline:
-		superseded, err := l.server.Store.Superseded(l.ctx, math.MaxInt64)
+		superseded, err := l.server.Store.Superseded(l.ctx)
 		if err != nil {
 			return err
 		}

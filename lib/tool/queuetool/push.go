@@ -1,19 +1,19 @@
 package queuetool
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
-	"io"
-	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/cli"
+	"iwx/lib/cluster"
 	"iwx/lib/local"
-	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/ops/queue/entries"
 	"iwx/lib/ops/queue/pushes"
-	"iwx/lib/queue/install"
+	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/sys/fault"
 	"iwx/lib/tool/launch"
 )
@@ -21,11 +21,11 @@ import (
 type pushVerb struct {
 	targetFlags
 	NoBaseline bool           `help:"Do not track the paths, so nodes that join later do not get them."`
-	All        bool           `help:"Repeat each tracked push whose files differ on any server."`
+	All        bool           `help:"Push the changes of all tracked files, as one entry."`
 	Mode       string         `placeholder:"MODE" help:"Mode of the files on the nodes, in octal (default: each file's mode)."`
 	Owner      string         `placeholder:"USER[:GROUP]" complete:"user" help:"Owner on the nodes (default: each file's owner)."`
-	Check      string         `placeholder:"COMMAND" help:"Shell command to run after writing; if it fails, all old files are restored."`
-	Reload     string         `placeholder:"COMMAND" help:"Shell command to run once all files are in place."`
+	Check      *string        `placeholder:"COMMAND" empty:"" help:"Shell command to run after writing; if it fails, all old files are restored."`
+	Reload     *string        `placeholder:"COMMAND" empty:"" help:"Shell command to run once all files are in place."`
 	IfChanged  bool           `name:"if-changed" help:"Skip --reload on servers where nothing has changed."`
 	Diff       bool           `journal:"no" help:"Only show what would change on each node."`
 	DryRun     bool           `help:"Same as --diff."`
@@ -35,7 +35,8 @@ type pushVerb struct {
 	NodesOnly  bool           `name:"nodes-only" help:"Do not run --check and --reload on the manager first."`
 	Delete     bool           `help:"Also delete what the manager does not have, on the nodes and in the baseline."`
 	Follow     bool           `name:"follow-links" short:"L" help:"Copy the targets of symbolic links instead of the links."`
-	Sensitive  bool           `help:"Never display the files or keep them in the queue, now or in later pushes."`
+	Sensitive  bool           `help:"Never display the files, now or in later pushes."`
+	Overwrite  bool           `help:"Also replace and delete what the nodes have changed themselves."`
 	Force      bool           `help:"Push even if the files may be older than the nodes', or a link would dangle."`
 	Quiet      bool           `short:"q" help:"Print only warnings and errors."`
 	waitFlags
@@ -43,31 +44,54 @@ type pushVerb struct {
 	File []string `arg:"" optional:"" complete:"file" help:"Files and directories to copy to the same path on the nodes."`
 }
 
-// Run queues the files as one entry, or compares them.
+// maxStarts limits how often a push starts over because other entries have changed its files.
+const maxStarts = 10
+
+// Run queues the changes as one entry, or compares the files.
 func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
 	if err := v.checkFlags(); err != nil {
 		return err
 	}
-	if v.All {
-		return v.runAll(c, server)
-	}
-	options := v.options()
-	options.Quiet = v.Quiet
 	if v.Diff || v.DryRun {
-		return v.compare(c, server, []pushes.Options{options})
+		return v.compare(c, server)
 	}
-	draft, err := v.queue(c, server, options)
+	end := func(error) {}
+	if v.All {
+		var err error
+		if end, err = tracked.BeginAll(server); err != nil {
+			return err
+		}
+	}
+	draft, err := v.queue(c, server)
+	for starts := 1; errors.Is(err, pushes.ErrOvertaken) && starts < maxStarts; starts++ {
+		draft, err = v.queue(c, server)
+	}
+	if errors.Is(err, pushes.ErrOvertaken) {
+		err = fault.Hint(fault.New(fault.Failed, "nothing was queued: %w", err), "repeat this push")
+	}
 	if err != nil {
+		end(err)
 		return err
 	}
-	return v.await(c, draft)
+	end(draft.Lost)
+	return exitIfLost(c, draft, v.await(c, draft))
+}
+
+// exitIfLost adds the error for the paths that the manager has lost to the result of the rest of a push.
+func exitIfLost(c *cli.Context, draft *pushes.Draft, result error) error {
+	if draft.Lost == nil || result == nil {
+		return cmp.Or(result, draft.Lost)
+	}
+	c.PrintError(draft.Lost)
+	return result
 }
 
 // options returns what the flags say about the files and the nodes.
 func (v *pushVerb) options() pushes.Options {
 	return pushes.Options{
-		Audience: v.audience(), NoBaseline: v.NoBaseline, Names: v.File, Mode: v.Mode, Owner: v.Owner, Delete: v.Delete, Follow: v.Follow,
-		Check: v.Check, Reload: v.Reload, IfChanged: v.IfChanged, Timeout: v.Timeout, NodesOnly: v.NodesOnly, Sensitive: v.Sensitive,
+		Audience: v.audience(), All: v.All, Names: v.File, NoBaseline: v.NoBaseline, Sensitive: v.Sensitive,
+		Overwrite: v.Overwrite, Force: v.Force, Quiet: v.Quiet, Mode: v.Mode, Owner: v.Owner, Delete: v.Delete, Follow: v.Follow,
+		Check: v.Check, Reload: v.Reload, IfChanged: v.IfChanged, NodesOnly: v.NodesOnly, Timeout: v.Timeout,
 	}
 }
 
@@ -78,23 +102,26 @@ func (v *pushVerb) checkFlags() error {
 		return fault.New(fault.Usage, "--baseline and --no-baseline cannot be used together")
 	case v.ExitCode && !v.Diff && !v.DryRun:
 		return fault.New(fault.Usage, "--exit-code requires --diff")
-	case v.All && !v.options().IsZero():
-		return fault.Hint(fault.New(fault.Usage, "--all repeats each push with its own files, nodes and flags"),
-			"to change those of a push, name its files without --all")
+	case v.All && v.options().NamesAnything():
+		return fault.Hint(fault.New(fault.Usage, "--all takes the files and the flags from the rules, and is for all nodes"),
+			"to change a rule, name its path without --all; to list them: iwx-queue tracked")
 	case !v.All && len(v.File) == 0:
 		return fault.Hint(fault.New(fault.Usage, "no file given"), "iwx-queue push FILE, or for all tracked files: iwx-queue push --all")
 	}
 	return nil
 }
 
-// queue queues a push. Its check and its reload have to succeed on this server first, where the files are already in
-// place, so that a broken file halts no node.
-func (v *pushVerb) queue(c *cli.Context, server *local.Server, options pushes.Options) (*pushes.Draft, error) {
-	draft, err := pushes.Read(c, server, options)
+// queue queues a push, unless it has nothing to do.
+func (v *pushVerb) queue(c *cli.Context, server *local.Server) (*pushes.Draft, error) {
+	draft, err := pushes.Read(c, server, v.options(), false)
 	if err != nil {
 		return nil, err
 	}
-	if err := draft.Prepare(c, v.Force); err != nil {
+	draft.ReportLost()
+	if draft.IsEmpty() {
+		return draft, nil
+	}
+	if err := draft.Prepare(c); err != nil {
 		return nil, err
 	}
 	mistakes, serious := draft.Mistakes()
@@ -106,18 +133,15 @@ func (v *pushVerb) queue(c *cli.Context, server *local.Server, options pushes.Op
 			return nil, err
 		}
 	}
-	if !options.NodesOnly {
-		variables := entries.Variables(c, server, fmt.Sprintf("p%d", server.Now().UnixMilli()))
-		runHere := func(step, line string) error { return v.runHere(c, step, line, variables) }
-		if err := install.Rehearse(server.Paths, draft.Push, runHere); err != nil {
-			return nil, err
-		}
+	variables := entries.Variables(c, server, fmt.Sprintf("p%d", server.Now().UnixMilli()))
+	noteGenerated, err := draft.Rehearse(func(step, line string) error { return v.runHere(c, step, line, variables) })
+	if err != nil {
+		return nil, err
 	}
-	draft.WarnOfMovedLink()
 	if err := announceBatch(c, draft.Batch, v.waitFlags, v.JSON); err != nil {
 		return nil, err
 	}
-	if err := draft.RecordEdits(c); err != nil {
+	if err := noteGenerated(c); err != nil {
 		c.Warnf("cannot tell which files the check and the reload have changed: %s", fault.Message(err))
 	}
 	return draft, nil
@@ -125,35 +149,49 @@ func (v *pushVerb) queue(c *cli.Context, server *local.Server, options pushes.Op
 
 // await waits for a queued push if the flags say so.
 func (v *pushVerb) await(c *cli.Context, draft *pushes.Draft) error {
-	err := v.waitRun(c, draft.Server, draft.First.Seq, draft.Last(), draft.Targets)
-	if fault.CodeOf(err) == fault.Unhealthy && draft.Push.HasCommands() {
-		return fault.Hint(err, "%s\nif a file is wrong, fix it and repeat this push, which replaces the failed one", fault.HintOf(err))
+	if draft.IsEmpty() {
+		return v.reportIdle(c, draft)
 	}
+	err := v.waitRun(c, draft.Server, draft.First.Seq, draft.Last(), draft.Targets)
 	if err != nil || !v.flags().Wanted() || v.Quiet {
 		return err
 	}
 	return draft.NoteOldFiles(c)
 }
 
-// runHere runs the command line of a step on the manager, nothing for "".
-func (v *pushVerb) runHere(c *cli.Context, step, line string, variables []string) (err error) {
+// reportIdle ends a push that had nothing to do. Success would claim that all servers have the files, so it fails for
+// a node that is not about to catch up by itself.
+func (v *pushVerb) reportIdle(c *cli.Context, draft *pushes.Draft) error {
+	if !v.Quiet && draft.Lost == nil {
+		c.Notef("nothing to do: no tracked file has changed")
+	}
+	lagging, err := draft.Lagging(c)
+	if err != nil {
+		return err
+	}
+	var result error
+	for _, node := range lagging {
+		if skipped := node.Status.Skips.Lacked; skipped != 0 {
+			c.Warnf("%s lacks the files of entry %d, which it has skipped; see iwx-cluster-setup status", node.Name, skipped)
+			continue
+		}
+		c.Warnf("%s may lack tracked files; its queue is %s", node.Name, node.QueueState())
+		if node.Halted() || node.QueueState() == cluster.StateUnreachable || node.QueueState() == cluster.StatePaused {
+			result = cli.Exit(fault.Busy)
+		}
+	}
+	return result
+}
+
+// runHere runs the command line of a step on the manager.
+func (v *pushVerb) runHere(c *cli.Context, step, line string, variables []string) error {
+	var err error
 	_, _, out := c.Streams() // Standard output is for the number.
 	if v.Quiet {
-		// The output is only shown after a failure. Unlike a pipe, a file can stay open in a service that the command starts.
-		fd, failed := unix.MemfdCreate(step, unix.MFD_CLOEXEC)
-		if failed != nil {
-			return os.NewSyscallError("memfd_create", failed)
-		}
-		kept := os.NewFile(uintptr(fd), step)
-		defer kept.Close()
-		defer func() {
-			if err != nil {
-				_, _ = io.Copy(c.Stderr, io.NewSectionReader(kept, 0, adhoc.MaxAnswer))
-			}
-		}()
-		out = kept
+		err = shellQuietly(c, line, variables, func(output []byte) { _, _ = c.Stderr.Write(output) })
+	} else {
+		err = shell(c, line, variables, out, out)
 	}
-	err = shell(c, line, variables, out, out)
 	if fault.CodeOf(err) == 128+fault.Code(unix.SIGINT) {
 		interrupted := fault.New(fault.Failed, "the %s command was interrupted on this server, so nothing was queued", step)
 		return fault.Hint(interrupted, "run the push again")

@@ -2,7 +2,7 @@
 // their results, and repairs halted queues.
 //
 // It changes only the state of its server; iwx-queued(8) does the rest. On a node it shows that node's
-// part of the queue and changes nothing, apart from install and unpack, which the queue itself runs there.
+// part of the queue and changes nothing, apart from sync, install and unpack, which the queue itself runs there.
 package queuetool
 
 import (
@@ -33,7 +33,10 @@ func Tool() cli.Tool {
 				iwx-queue push --if-changed --check "nginx -t" --reload "systemctl reload nginx" cert.pem key.pem
 				iwx-queue push --delete /etc/cron.d
 				iwx-queue push --all`,
-			"untrack": `iwx-queue untrack /etc/motd`,
+			"tracked": `iwx-queue tracked
+				iwx-queue tracked -H -o path`,
+			"untrack": `iwx-queue untrack /etc/motd
+				iwx-queue untrack --node web2 /etc/postfix/main.cf`,
 			"undo": `iwx-queue undo --dry-run 42
 				iwx-queue undo --wait 42`,
 			"list": `iwx-queue list
@@ -72,6 +75,7 @@ type grammar struct {
 	Run     runVerb     `cmd:"" help:"Run a command here and, if it succeeds, queue it for the nodes."`
 	Add     addVerb     `cmd:"" help:"Queue a command for the nodes."`
 	Push    pushVerb    `cmd:"" help:"Copy files and directories to the nodes, as one change."`
+	Tracked trackedVerb `cmd:"" journal:"no" help:"List the tracked paths, with their options, checks and reloads."`
 	Untrack untrackVerb `cmd:"" help:"Stop tracking pushed files, and leave them on the nodes."`
 	Undo    undoVerb    `cmd:"" group:"repair" help:"Revert a push on the nodes and in the baseline."`
 	List    listVerb    `cmd:"" journal:"no" help:"List the entries in the queue."`
@@ -91,6 +95,7 @@ type grammar struct {
 	Recover recoverVerb `cmd:"" group:"repair" help:"Recover lost entries from the nodes after a restore."`
 	Accept  acceptVerb  `cmd:"" group:"repair" help:"Discard lost entries after a restore."`
 	CatchUp catchUpVerb `cmd:"" group:"repair" help:"Run the entries that the manager missed before it took over."`
+	Sync    syncVerb    `cmd:"" journal:"no" hidden:"" help:"Bring the tracked files up to date on a node (internal)."`
 	Install installVerb `cmd:"" journal:"no" hidden:"" help:"Install a pushed file on a node (internal)."`
 	Unpack  unpackVerb  `cmd:"" journal:"no" hidden:"" help:"Install the files of a push on a node (internal)."`
 }

@@ -6,6 +6,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
+	"iwx/lib/ops/queue/catchup"
 	"iwx/lib/ops/queue/entries"
 	"iwx/lib/queue"
 	"iwx/lib/state"
@@ -26,6 +27,7 @@ func (v *recoverVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	defer catchup.Review(c, server)
 	return entries.Recover(c, server, entries.RecoverOptions{
 		DryRun: v.DryRun, Yes: v.Yes.Yes,
 		Key:  func() (string, error) { return local.RecoveryKey(c, v.Key) },
@@ -122,5 +124,6 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 	if v.DryRun {
 		return nil
 	}
+	defer catchup.Review(c, server)
 	return entries.Accept(c, server, nodes, v.Yes.Yes)
 }

@@ -81,7 +81,8 @@ func (r *rig) join(name string) {
 	r.ok(r.store.AddToken(r.Context(), token))
 	r.ok(r.store.Admit(r.Context(), token.ID, func(token *cluster.Token, _ []cluster.Node, head uint64) (*cluster.Admitted, error) {
 		token.UsedAt, token.NodeID = time.Now(), "id-"+name
-		return &cluster.Admitted{Node: cluster.Node{ID: "id-" + name, Name: name, Membership: cluster.Member, MachineID: name, Start: head + 1, JoinedAt: time.Now()}}, nil
+		return &cluster.Admitted{Node: cluster.Node{ID: "id-" + name, Name: name, Membership: cluster.Member, MachineID: name, Start: head + 1, JoinedAt: time.Now()},
+			Protocol: cluster.Protocol}, nil
 	}))
 	r.report(name, cluster.Status{State: "current", Done: r.head(), Head: r.head()})
 }

@@ -71,7 +71,7 @@ func (v *runVerb) Run(c *cli.Context) error {
 		return fault.WithCode(err, fault.Internal)
 	}
 
-	recordEdits := v.watchBaseline(c, server)
+	recordEdits := watchTracked(c, server)
 	_, stdout, stderr := c.Streams()
 	status, err := batch.RunHereFirst(c, command, func(variables []string, started func(pid int)) (fault.Code, error) {
 		here := *command
@@ -84,7 +84,7 @@ func (v *runVerb) Run(c *cli.Context) error {
 	if status != 0 {
 		return cli.Exit(status)
 	}
-	recordEdits(batch.First.Seq)
+	recordEdits()
 	return v.waitRun(c, server, batch.First.Seq, batch.First.Seq, batch.Targets)
 }
 
@@ -108,19 +108,16 @@ func (v *runVerb) confirm(c *cli.Context, batch *entries.Batch, command *queue.C
 	return lintCommands(c, batch.Server, v.Yes, []commandLine{{command: command}}, findings...)
 }
 
-// watchBaseline looks at the baseline's files if the command joins the baseline. The returned function records which of
-// them the command has changed. A failure of either only costs a false note in the status, so it is a warning.
-func (v *runVerb) watchBaseline(c *cli.Context, server *local.Server) (record func(seq uint64)) {
-	if !v.Baseline {
-		return func(uint64) {}
-	}
-	watch, err := tracked.NewWatch(c, server)
-	return func(seq uint64) {
+// watchTracked looks at the tracked files. The function that it returns notes which of them the command has changed. A
+// failure of either can only make a later push take that for a conflict, so it is a warning.
+func watchTracked(c *cli.Context, server *local.Server) (record func()) {
+	note, err := tracked.WatchRun(c, server)
+	return func() {
 		if err == nil {
-			err = watch.Record(c, seq)
+			err = note()
 		}
 		if err != nil {
-			c.Warnf("cannot tell which pushed files the command has changed: %s", fault.Message(err))
+			c.Warnf("cannot tell which tracked files the command has changed: %s", fault.Message(err))
 		}
 	}
 }

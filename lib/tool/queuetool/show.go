@@ -192,7 +192,7 @@ func (v *showVerb) table() cli.Table[shown] {
 		table.Columns = append(table.Columns, cli.Column[shown]{Name: "replays", Value: func(s shown) any { return replays(s.nodes) }})
 	}
 	table.Columns = append(table.Columns, cli.Column[shown]{Name: "old_files", Value: func(s shown) any {
-		if s.record == nil || s.command == nil || s.command.Push() == nil {
+		if s.record == nil || s.command == nil || !s.command.IsPush() {
 			return nil
 		}
 		return pushes.KeptIn(s.record.OpID)

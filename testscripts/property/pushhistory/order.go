@@ -124,7 +124,7 @@ func (h *orderHistory) overlap() {
 	h.version++
 	script := fmt.Sprintf("rm meanwhile; echo %d >.%s; iwx-queue %s\n", h.version, name, queue.Join(pushOf(name, "--wait")))
 	h.Check(os.WriteFile(h.here("/meanwhile"), []byte(script), 0o644))
-	h.mayRefuse("in the meantime", pushOf([]string{name, path.Dir(name)}[h.IntN(2)])...)
+	h.must(pushOf([]string{name, path.Dir(name)}[h.IntN(2)])...)
 	h.must("wait")
 }
 
@@ -179,16 +179,16 @@ func (h *orderHistory) dropStandby() {
 // pushFromCron pushes each directory and each file, as they are.
 func (h *orderHistory) pushFromCron() {
 	for _, name := range slices.Concat(directories, versioned) {
-		h.mayRefuse("may be out of date", pushOf(name, "-q", "--if-changed")...)
+		h.mayRefuse("may be out of date|has also changed on", pushOf(name, "-q", "--if-changed")...)
 	}
-	h.mayRefuse("may be out of date", "push", "-q", "--all")
+	h.mayRefuse("may be out of date|has also changed on", "push", "-q", "--all")
 	h.must("wait")
 }
 
-// mayRefuse runs a command of iwx-queue that must either succeed or fail for the given reason.
+// mayRefuse runs a command of iwx-queue that must either succeed or fail for a reason that matches.
 func (h *orderHistory) mayRefuse(reason string, args ...string) {
 	err := h.queue(args...)
-	if err != nil && !strings.Contains(h.ReadFile("stderr"), reason) {
+	if err != nil && !regexp.MustCompile(reason).MatchString(h.ReadFile("stderr")) {
 		h.Fatalf("seed %d: %v", h.seed, err)
 	}
 }
@@ -204,8 +204,18 @@ func (h *orderHistory) catchUp() {
 			args = append(args, "--skip", strconv.Itoa(entry))
 		}
 	}
-	h.must(args...)
+	// A push has to be skipped if the backup lacks its content, and a command has since changed the file on every node.
+	for h.queue(args...) != nil {
+		lost := lostEntry.FindStringSubmatch(h.ReadFile("stderr"))
+		if lost == nil {
+			h.Fatalf("seed %d: the catch-up has failed", h.seed)
+		}
+		args = []string{"catch-up", "--skip", lost[1]}
+	}
 }
+
+// lostEntry finds the number of such a push.
+var lostEntry = regexp.MustCompile(`entry (\d+) failed .* no server has the pushed version`)
 
 // repairManager copies the files from the oldest node, after which the manager must be able to push them again.
 func (h *orderHistory) repairManager() {

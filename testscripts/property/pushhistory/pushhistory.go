@@ -3,7 +3,7 @@
 // commands in between must have seen the same files on all.
 //
 // A history may also have switchovers, failovers and replaced nodes; see roles.go. order.go has one with managers whose
-// files are out of date.
+// files are out of date, and model.go one with edits on both sides.
 package pushhistory
 
 import (
@@ -12,6 +12,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -146,6 +147,7 @@ func (h *history) fail(name string) {
 	switch h.IntN(5) {
 	case 0:
 		h.must("skip", "-y", "*", entry)
+		h.must("cancel", "-y", entry) // New nodes would still get it.
 	case 1:
 		h.must("cancel", "-y", entry)
 	case 2:
@@ -173,13 +175,32 @@ func (h *history) mirror() {
 func (h *history) push(args ...string) {
 	hooks := [][]string{nil, {"--check", check}, {"--reload", "true"}}[h.IntN(3)]
 	args = slices.Concat([]string{"push", "-y", "--wait"}, hooks, args)
-	if err := h.queue(args...); err != nil { // The manager keeps the versions that the history has undone.
-		if !strings.Contains(h.ReadFile("stderr"), "which was undone") {
-			h.Fatalf("seed %d: %v", h.seed, err)
+	for h.queue(args...) != nil {
+		flag := h.flagFor(h.ReadFile("stderr"))
+		if flag == "" || slices.Contains(args, flag) {
+			h.Fatalf("seed %d: the push has failed", h.seed)
 		}
-		h.must(append(args, "--force")...)
+		args = append(args, flag)
 	}
 	h.pushes = append(h.pushes, strings.TrimSpace(h.ReadFile("stdout")))
+}
+
+// flagFor returns the flag that gets a push past a refusal which the history has provoked, or "".
+func (h *history) flagFor(refusal string) string {
+	if strings.Contains(refusal, "which was undone") { // The manager keeps those versions.
+		return "--force"
+	}
+	// A former manager keeps them too, and the edits that it has not pushed.
+	for _, s := range h.servers {
+		switch {
+		case s.unpushed == nil:
+		case s == h.manager && strings.Contains(refusal, "may be out of date"):
+			return "--force"
+		case regexp.MustCompile(`has also changed on .*\b` + h.cluster.Name(s.root) + `\b`).MatchString(refusal):
+			return "--overwrite"
+		}
+	}
+	return ""
 }
 
 func (h *history) name() string { return dir + []string{"/a", "/b", "/sub/c", "/sub/d"}[h.IntN(4)] }

@@ -100,9 +100,14 @@ func (h *history) updateKeys() {
 		return // This history has no such file.
 	}
 	_ = h.Exec("iwx-cluster-setup", "--root", h.manager.root, "status") // Its exit code is 3 while a node is halted.
-	if strings.Contains(h.ReadFile("stdout")+h.ReadFile("stderr"), keys) {
-		h.must("push", "--baseline", keys)
+	if !strings.Contains(h.ReadFile("stdout")+h.ReadFile("stderr"), keys) || h.queue("push", "--baseline", keys) == nil {
+		return
 	}
+	// A new manager asks before it pushes a file that a halted node has in an earlier state.
+	if !strings.Contains(h.ReadFile("stderr"), "may be out of date") {
+		h.Fatalf("seed %d: the push has failed", h.seed)
+	}
+	h.must("push", "--baseline", "--force", keys)
 }
 
 // pickNode returns any node but the oldest.

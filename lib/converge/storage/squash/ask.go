@@ -19,6 +19,7 @@ type openedFile struct {
 	directive string
 	isLog     bool     // it is written, and created if need be
 	isDir     bool     // it only has to be found
+	isRoot    bool     // it is a document root, which only the workers open
 	sources   []string // the file with the directive; for a macro, the files that define and use it
 }
 
@@ -76,6 +77,9 @@ func readApache(dump, base string) (files []openedFile) {
 		args := words(line)
 		if len(args) < 2 || sources == nil {
 			continue
+		}
+		if strings.EqualFold(args[0], "DocumentRoot") {
+			files = append(files, openedFile{path: absolute(args[1], base), directive: args[0], isRoot: true, sources: sources})
 		}
 		isLog := slices.Contains(logs, strings.ToLower(args[0]))
 		if !isLog && !slices.Contains(keys, strings.ToLower(args[0])) {
@@ -140,8 +144,10 @@ func readNginx(dump, base string) (files []openedFile) {
 				continue
 			}
 			isLog := args[0] == "access_log" || args[0] == "error_log"
-			if isLog || slices.Contains(keys, args[0]) {
-				files = append(files, openedFile{path: absolute(args[1], base), directive: args[0], isLog: isLog, sources: sources})
+			isRoot := args[0] == "root" && filepath.IsAbs(args[1])
+			if isLog || isRoot || slices.Contains(keys, args[0]) {
+				path := absolute(args[1], base)
+				files = append(files, openedFile{path: path, directive: args[0], isLog: isLog, isRoot: isRoot, sources: sources})
 			}
 		}
 	}

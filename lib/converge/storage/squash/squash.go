@@ -2,7 +2,8 @@
 // is nobody there (root_squash in exports(5)), so a configuration that works on the manager can stop them on every node.
 // Apache's own test does not notice, because it opens neither logs nor keys.
 //
-// The package asks the installed web servers for their configuration, and changes nothing.
+// It also finds the document roots that are on no share. The package asks the installed web servers for their
+// configuration, and changes nothing.
 package squash
 
 import (
@@ -18,6 +19,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // nobody is the UID and the GID that root on a node has on a share.
@@ -44,12 +46,33 @@ func (m Manager) CheckAll(ctx context.Context) error {
 	return m.check(ctx, files)
 }
 
-// CheckPush is like CheckAll, but only for the configuration files at or below some paths. It assumes that an external
-// server squashes root too.
-func (m Manager) CheckPush(ctx context.Context, paths []string) error {
-	if !m.Storage.Enabled {
+// Needs is what some configuration files make the web servers and PHP-FPM open.
+type Needs struct {
+	manager Manager
+	files   []openedFile
+}
+
+// Check is like CheckAll for these needs. It assumes that an external server squashes root too.
+func (n Needs) Check(ctx context.Context) error {
+	if !n.manager.Storage.Enabled {
 		return nil
 	}
+	return n.manager.check(ctx, n.files)
+}
+
+// LocalRoots returns the document roots that the manager has, and that are on no share. The paths are below its root.
+func (n Needs) LocalRoots() (roots []string) {
+	m := n.manager
+	for _, file := range n.files {
+		if file.isRoot && atomicfile.Exists(file.path) && !(m.Storage.Enabled && m.isShared(file.path)) {
+			roots = lists.AppendNew(roots, strings.TrimPrefix(file.path, m.Root))
+		}
+	}
+	return roots
+}
+
+// NeedsOf returns the needs of the configuration files at or below some paths.
+func (m Manager) NeedsOf(ctx context.Context, paths []string) Needs {
 	pushed := host.PathSet{}
 	for _, name := range paths {
 		pushed[m.at(name)] = true
@@ -69,7 +92,7 @@ func (m Manager) CheckPush(ctx context.Context, paths []string) error {
 			}
 		}
 	}
-	return m.check(ctx, files)
+	return Needs{m, files}
 }
 
 // webServers returns those that are installed.
@@ -102,7 +125,7 @@ func (m Manager) check(ctx context.Context, files []openedFile) error {
 			break
 		}
 		line := fmt.Sprintf("%s %s in %s", file.directive, file.path, file.sources[len(file.sources)-1])
-		if !slices.Contains(lines, line) && m.isShared(file.path) && !file.isOpenToNobody(ctx) {
+		if !file.isRoot && !slices.Contains(lines, line) && m.isShared(file.path) && !file.isOpenToNobody(ctx) {
 			lines = append(lines, line)
 		}
 	}

@@ -13,9 +13,9 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/replay"
 	"iwx/lib/local"
+	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
-	"iwx/lib/queue/install"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
@@ -67,7 +67,7 @@ func Run(ctx context.Context, server *local.Server, options Options) error {
 	if options.DryRun {
 		return c.describe(ctx, overdue)
 	}
-	if err := c.prepare(ctx, overdue); err != nil {
+	if err := c.prepare(ctx); err != nil {
 		return err
 	}
 	for _, entry := range overdue {
@@ -76,6 +76,7 @@ func Run(ctx context.Context, server *local.Server, options Options) error {
 		}
 	}
 	server.Poke()
+	Review(ctx, server)
 	server.Notef("this manager has caught up with %s", human.Count(len(overdue), "entry", "entries"))
 	return nil
 }
@@ -110,14 +111,9 @@ func (c *catchUp) command(ctx context.Context, seq uint64) (*queue.Command, erro
 }
 
 // prepare sets up the runner, and lists every owed entry in the backlog, so that each can be struck off on its own.
-func (c *catchUp) prepare(ctx context.Context, overdue []state.OwedEntry) (err error) {
-	for _, entry := range overdue {
-		if !entry.Restores {
-			continue
-		}
-		if err := (install.Node{Paths: c.Paths}).SaveOwnVersion(ctx, entry.OpID, entry.Push); err != nil {
-			return fault.Errorf("cannot keep the files of entry %d safe from earlier commands: %w", entry.Seq, err)
-		}
+func (c *catchUp) prepare(ctx context.Context) (err error) {
+	if err := tracked.ProtectOwnPushes(ctx, c.Server); err != nil {
+		return fault.Errorf("cannot keep this server's own pushes safe from earlier entries: %w", err)
 	}
 	if c.runner, err = replay.NewRunner(c.Paths); err != nil {
 		return err
@@ -218,4 +214,12 @@ func (c *catchUp) recordSkip(ctx context.Context, seq uint64) error {
 func (c *catchUp) strike(ctx context.Context, seq uint64, ended *state.Attempt) error {
 	c.backlog.Strike(seq)
 	return c.Store.SetBacklog(ctx, c.backlog, ended)
+}
+
+// Review looks at the tracked files of a manager whose restore or takeover may just have ended, so that whatever changes
+// from now on counts as an edit. The daemon does the same a moment later, so a failure is only a warning.
+func Review(ctx context.Context, server *local.Server) {
+	if err := tracked.Review(ctx, server); err != nil {
+		server.Warnf("cannot compare this server's files with the tracked ones: %s", fault.Message(err))
+	}
 }

@@ -45,13 +45,13 @@ func (a Audience) targets(nodes []cluster.Node) (targets queue.Targets, found []
 		}
 		targets = queue.Nodes(lists.Map(found, NodeID)...)
 	}
-	targets.Rolling, err = parseRolling(a.Rolling, len(found))
+	targets.Rolling, err = ParseRolling(a.Rolling, len(found))
 	return targets, found, err
 }
 
-// parseRolling returns how many of the nodes run an entry at a time; 0 for "". A percentage is rounded down, but to
+// ParseRolling returns how many of the nodes run an entry at a time; 0 for "". A percentage is rounded down, but to
 // no fewer than one node.
-func parseRolling(text string, nodes int) (uint16, error) {
+func ParseRolling(text string, nodes int) (uint16, error) {
 	if text == "" {
 		return 0, nil
 	}

@@ -100,15 +100,15 @@ func Cancel(ctx context.Context, server *local.Server, o CancelOptions) error {
 	return nil
 }
 
-// CheckNotFinal fails if withdrawing the pushes would need earlier versions of their files that have been erased. verb
-// says what is refused for the first of them.
-func CheckNotFinal(ctx context.Context, server *local.Server, verb string, pushes ...uint64) error {
-	final, err := server.Store.FinalPush(ctx, pushes...)
-	if err != nil || final == 0 {
+// CheckNotFinal fails if withdrawing a push would need earlier versions of its files that have been erased. verb says
+// what is refused.
+func CheckNotFinal(ctx context.Context, server *local.Server, verb string, seq uint64) error {
+	isFinal, err := server.Store.IsFinal(ctx, seq)
+	if err != nil || !isFinal {
 		return err
 	}
 	err = fault.New(fault.Failed, "cannot %s entry %d: the earlier versions of its files are older than queue.history_days, "+
-		"and have been erased", verb, pushes[0])
+		"and have been erased", verb, seq)
 	return fault.Hint(err, "put the version that you want on this server, then: iwx-queue push FILE\n"+
 		"or keep new nodes from getting it: iwx-queue untrack FILE")
 }

@@ -10,8 +10,8 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/queue"
+	"iwx/lib/queue/baseline"
 	"iwx/lib/queue/lint"
-	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/lists"
 )
@@ -70,13 +70,12 @@ func inputsHere(command *queue.Command) []neededFile {
 
 // warnOfInput warns if a node that is behind, or one that joins later, would lack a file. asked are the other nodes.
 func (b *Batch) warnOfInput(ctx context.Context, file neededFile, asked []adhoc.Answer) error {
-	pushes, err := b.Server.Store.PushesOf(ctx, []string{file.path})
+	history, err := b.Server.Store.Revisions(ctx)
 	if err != nil {
 		return err
 	}
-	if len(pushes) > 0 {
-		isInBaseline := func(p state.PushedPath) bool { return p.Targets.Scope == queue.ScopeBaseline }
-		if b.Targets.Scope == queue.ScopeBaseline && !slices.ContainsFunc(pushes, isInBaseline) {
+	if rows := history.RowsOf(func(path string) bool { return path == file.path }); len(rows) > 0 {
+		if b.Targets.Scope == queue.ScopeBaseline && !history.State(baseline.End, nil).Has(file.path) {
 			b.Server.Warnf("%s was pushed without --baseline, so a new node would lack it, and halt", queue.Quote(file.path))
 			b.Server.Hint("cancel this entry, and repeat it after: " + b.pushCommand(file.path))
 		}

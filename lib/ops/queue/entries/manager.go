@@ -53,8 +53,8 @@ func (b *Batch) remarkOnManager() string {
 		b.Server.Identity.Name, b.Numbers())
 }
 
-// selectServers is like SelectNodes, but the selection may also name the manager, or its predecessor until that rejoins.
-func selectServers(ctx context.Context, server *local.Server, selection cluster.Selection) ([]cluster.Node, error) {
+// SelectServers is like SelectNodes, but the selection may also name the manager, or its predecessor until that rejoins.
+func SelectServers(ctx context.Context, server *local.Server, selection cluster.Selection) ([]cluster.Node, error) {
 	servers, err := server.Store.Statuses(ctx)
 	if err != nil {
 		return nil, err

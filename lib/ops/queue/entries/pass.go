@@ -65,7 +65,7 @@ func Pass(ctx context.Context, server *local.Server, o PassOptions) error {
 
 // selectEntries returns the servers and the entries that the options name.
 func (o PassOptions) selectEntries(ctx context.Context, server *local.Server) ([]cluster.Node, []Name, error) {
-	nodes, err := selectServers(ctx, server, o.Nodes)
+	nodes, err := SelectServers(ctx, server, o.Nodes)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -140,10 +140,7 @@ func (o PassOptions) plan(ctx context.Context, server *local.Server, name Name, 
 		}
 	}
 	one.Targets = queue.Nodes(lists.Map(one.Nodes, NodeID)...)
-	if o.As == queue.Skipped && targets.Scope == queue.ScopeBaseline && r.Push() != nil {
-		err = one.ExtendToBaseline(ctx, server)
-	}
-	return one, leftOut, err
+	return one, leftOut, nil
 }
 
 // confirm asks whether to write the void records.
@@ -166,9 +163,6 @@ func (o PassOptions) report(server *local.Server, list []Voiding) {
 	voided := map[uint64]bool{}
 	for _, one := range list {
 		voided[one.Seq] = true
-		if one.Targets.Scope == queue.ScopeBaseline {
-			server.Notef("all nodes have skipped push %d, so it is no longer in the baseline", one.Seq)
-		}
 	}
 	for _, n := range affected {
 		blocked := n.Status.Blocked

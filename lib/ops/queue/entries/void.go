@@ -3,13 +3,11 @@ package entries
 import (
 	"context"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
 	"iwx/lib/cluster"
 	"iwx/lib/local"
-	"iwx/lib/nodestatus/await"
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/human"
@@ -25,25 +23,6 @@ type Voiding struct {
 	Line    string // its command
 	Targets queue.Targets
 	Nodes   []cluster.Node // the members that have not finished it
-}
-
-// ExtendToBaseline makes a skip apply to future nodes too if all present ones skip the push. They would otherwise get
-// files that no other node has.
-func (v *Voiding) ExtendToBaseline(ctx context.Context, server *local.Server) error {
-	voids, err := server.Store.Voids(ctx, v.Seq, v.Seq)
-	if err != nil {
-		return err
-	}
-	members, err := server.Store.Positions(ctx)
-	takes := func(n cluster.Node) bool {
-		void := await.VoidOf(voids, n.ID)
-		// The skip is newer than every member, including those that joined after the push.
-		return !v.Targets.Include(n.ID, n.Start, math.MaxUint64) && (void == nil || void.Disposition != queue.Skipped)
-	}
-	if !slices.ContainsFunc(members, takes) && slices.ContainsFunc(members, func(n cluster.Node) bool { return n.Start <= v.Seq }) {
-		v.Targets = queue.Targets{Scope: queue.ScopeBaseline}
-	}
-	return err
 }
 
 // DescribeVoidings returns the entries in words, "entry 42" or "entries 42, 43", and all their nodes.

@@ -2,6 +2,7 @@ package pushes
 
 import (
 	"context"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"iwx/lib/queue/lint"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // A pushed cron job runs on every server. That is right for a package's housekeeping, but an application's job would send
@@ -22,17 +24,20 @@ import (
 // checkJobs notes the cron files of the push whose jobs would run on every server. It is a serious mistake only for a file
 // that was never pushed, so that a script can keep updating one that the operator has accepted.
 func (d *Draft) checkJobs(ctx context.Context) error {
-	files := baseline.Files{}
+	files := install.Files{}
 	shells := map[string]string{} // by path
 	var leased []string
-	for i, item := range d.Push.Items {
-		hasVersion := func(earlier baseline.Files) bool { return tracked.HasContent(earlier, d.versions[i]) }
-		if hasVersion(d.history.Last) || slices.ContainsFunc(d.history.Partial, hasVersion) {
+	for _, version := range d.changed() {
+		if slices.ContainsFunc(d.pushedRows(version.Path), func(row baseline.Row) bool { return row.HasContentOf(&version) }) {
 			continue
+		}
+		item := version
+		if item.Kind == queue.ItemFile {
+			item.Content = d.contents[string(version.Content)]
 		}
 		jobs := filelint.CronJobs(item)
 		if jobs.Everywhere {
-			files[item.Path] = d.versions[i]
+			files[item.Path] = version
 			shells[item.Path] = jobs.Shell
 		}
 		if jobs.NeedsServer {
@@ -49,19 +54,19 @@ func (d *Draft) checkJobs(ctx context.Context) error {
 		return err
 	}
 	packaged := install.Node{Paths: d.Server.Paths}.Packaged(ctx, files)
-	for _, item := range files.Items() {
+	for _, name := range slices.Sorted(maps.Keys(files)) {
 		// Administrators add their own jobs to /etc/crontab, but only adjust those in a package's other files.
-		if _, isInPackage := packaged[item.Path]; isInPackage && item.Path != "/etc/crontab" {
+		if _, isInPackage := packaged[name]; isInPackage && name != "/etc/crontab" {
 			continue
 		}
-		d.noteJobs(item.Path, jobsFinding(item.Path, shells[item.Path]))
+		d.noteJobs(name, jobsFinding(name, shells[name]))
 	}
 	return nil
 }
 
 // noteJobs adds a finding about a cron file.
 func (d *Draft) noteJobs(name string, finding lint.Finding) {
-	if d.wasPushed(name) {
+	if slices.ContainsFunc(d.pushedRows(name), baseline.Row.Exists) {
 		d.cautions = append(d.cautions, finding)
 	} else {
 		d.mistakes = append(d.mistakes, finding)
@@ -111,15 +116,14 @@ func (d *Draft) needsManager(word string) bool {
 	return config.Storage.Enabled && slices.ContainsFunc(config.Storage.Paths(), isShared)
 }
 
-// wasPushed reports whether an earlier push has given some nodes a file at this path.
-func (d *Draft) wasPushed(name string) bool {
-	has := func(earlier baseline.Files) bool { return tracked.VersionAt(earlier, name).Kind != queue.ItemGone }
-	return has(d.history.Last) || slices.ContainsFunc(d.history.Partial, has)
+// pushedRows returns the versions that earlier pushes have given some nodes at a path, and that were not withdrawn.
+func (d *Draft) pushedRows(name string) []baseline.Row {
+	return lists.Filter(d.rows[name], func(row baseline.Row) bool { return !row.Entry.IsWithdrawn(baseline.End) })
 }
 
 // checkLeasedJobs fails if the lease could move to a server that does not run the jobs of these files.
 func (d *Draft) checkLeasedJobs(files []string) error {
-	if files == nil || d.isTracked {
+	if files == nil || !d.Revision.IsOneOff {
 		return nil
 	}
 	err := fault.New(fault.Failed, "nothing was pushed, since any server may have to run the jobs of %s",

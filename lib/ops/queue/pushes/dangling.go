@@ -2,9 +2,11 @@ package pushes
 
 import (
 	"context"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"iwx/lib/local"
 	"iwx/lib/ops/queue/tracked"
@@ -29,7 +31,7 @@ type outsideLink struct {
 
 // checkLinks fails if the push would leave a link dangling on a node.
 func (d *Draft) checkLinks(ctx context.Context) error {
-	if err := d.checkDeletedTargets(ctx); err != nil {
+	if err := d.checkDeletedTargets(); err != nil {
 		return err
 	}
 	links := d.outsideLinks()
@@ -37,20 +39,14 @@ func (d *Draft) checkLinks(ctx context.Context) error {
 		return nil
 	}
 	targets := lists.Map(links, func(link outsideLink) queue.Item { return queue.Item{Kind: queue.ItemFile, Path: link.target} })
-	set, err := tracked.Load(ctx, d.Server, lists.Map(targets, func(target queue.Item) string { return target.Path }))
-	if err != nil {
-		return err
-	}
-	own, err := tracked.AskManager(ctx, d.Server, d.key, targets)
-	if err != nil {
-		return err
-	}
+	question := tracked.Question{Items: targets}
+	own := tracked.AskManager(ctx, d.Server, d.scanner.Key, question)
 	// An entry that a node has yet to run may still create the target.
 	last, err := d.Server.Store.LastEntry(ctx)
 	if err != nil {
 		return err
 	}
-	answers := d.askNodes(ctx, d.Nodes, tracked.Question{Items: targets})
+	answers := tracked.AskNodes(ctx, d.Server, d.scanner.Key, d.Nodes, question)
 
 	for _, link := range links {
 		var lacking []string
@@ -61,7 +57,7 @@ func (d *Draft) checkLinks(ctx context.Context) error {
 			}
 			isCurrent := d.Nodes[i].Settled(last)
 			hasAnswer = hasAnswer || isCurrent
-			if link.worksWith(answer.Files, own) {
+			if link.worksWith(answer.Version(link.target), own.Version(link.target)) {
 				isSeen = true
 			} else if isCurrent {
 				lacking = append(lacking, d.Nodes[i].Name)
@@ -70,26 +66,32 @@ func (d *Draft) checkLinks(ctx context.Context) error {
 		if lacking != nil {
 			return link.refuse(human.JoinAtMost(lacking, 12))
 		}
-		if !hasAnswer && set.OriginOf(link.target) != 0 && !link.worksWith(set.Files, own) {
+		isTracked := d.set.Rules.Tracks(link.target)
+		if !hasAnswer && isTracked && !link.worksWith(d.set.Version(link.target), own.Version(link.target)) {
 			return link.refuse("the nodes")
 		}
-		if !isSeen && set.OriginOf(link.target) == 0 && len(d.Nodes) > 0 {
+		if !isSeen && !isTracked && len(d.Nodes) > 0 {
 			return link.refuseUnchecked()
 		}
 	}
 	return nil
 }
 
-// outsideLinks returns the links of the push that lead out of it.
+// outsideLinks returns the changed and the named links that lead out of the push.
 func (d *Draft) outsideLinks() (links []outsideLink) {
-	covers, named := d.Push.Covers(), lists.Set(d.Push.NamedPaths())
-	for _, item := range d.Push.Items {
-		if item.Kind != queue.ItemLink {
+	isNamed := map[string]bool{}
+	if !d.options.All {
+		isNamed = lists.Set(d.paths)
+	}
+	for _, path := range lists.Unique(slices.Concat(pathsOf(d.changed()), slices.Collect(maps.Keys(isNamed)))) {
+		link := d.scan.Files[path]
+		if link == nil || link.Kind != queue.ItemLink {
 			continue
 		}
-		target := targetOf(d.Server.Root, item)
-		if _, err := os.Stat(filepath.Join(d.Server.Root, target)); err == nil && !covers(target) {
-			links = append(links, outsideLink{item.Path, target, named[item.Path]})
+		target := targetOf(d.Server.Root, *link)
+		isPushed := d.scan.Files[target] != nil || d.scan.Files[install.Resolve(d.Server.Root, path)] != nil
+		if _, err := os.Stat(filepath.Join(d.Server.Root, target)); err == nil && !isPushed {
+			links = append(links, outsideLink{path, target, isNamed[path]})
 		}
 	}
 	return links
@@ -105,13 +107,9 @@ func targetOf(root string, link queue.Item) string {
 	return inside
 }
 
-// worksWith reports whether a server with these files has the link's target. own has the manager's files.
-func (link outsideLink) worksWith(files, own baseline.Files) bool {
-	found := tracked.VersionAt(files, link.target)
-	if found.Kind == queue.ItemGone {
-		return false
-	}
-	return !link.isNamed || found.Kind == queue.ItemLink || tracked.HasContent(files, own[link.target])
+// worksWith reports whether the link works on a server that has this version of its target. own is the manager's.
+func (link outsideLink) worksWith(found, own *queue.Item) bool {
+	return found.Kind != queue.ItemGone && (!link.isNamed || found.Kind == queue.ItemLink || found.HasContentOf(own))
 }
 
 func (link outsideLink) refuse(where string) error {
@@ -134,40 +132,41 @@ func (link outsideLink) refuseUnchecked() error {
 }
 
 // checkDeletedTargets fails if the push deletes the target of a tracked link, but not the link.
-func (d *Draft) checkDeletedTargets(ctx context.Context) error {
-	if !d.Push.Deletes() {
+func (d *Draft) checkDeletedTargets() error {
+	deleted := host.PathSet{}
+	for _, version := range d.Revision.Files {
+		if version.Kind == queue.ItemGone {
+			deleted[version.Path] = true
+		}
+	}
+	if len(deleted) == 0 {
 		return nil
 	}
-	set, err := tracked.Load(ctx, d.Server, nil)
-	if err != nil {
-		return err
-	}
-	after := baseline.Files{}
-	after.Prepend(d.versions)
 	var links []string
-	for _, link := range linksTo(d.Server.Root, set, d.Push.Covers()) {
-		if !d.options.pushedNext.Covers(link.path) && tracked.VersionAt(after, link.target).Kind == queue.ItemGone {
+	for _, link := range linksTo(d.Server.Root, d.set, deleted.Covers) {
+		if d.scan.Files[link.path] == nil { // Otherwise it has changed, or dangles here too.
 			links = append(links, link.path)
 		}
 	}
 	if links == nil {
 		return nil
 	}
-	err = fault.New(fault.Failed, "nothing was pushed, since it deletes what the nodes' %s links to", tracked.QuoteAll(links))
+	err := fault.New(fault.Failed, "nothing was pushed, since it deletes what the nodes' %s links to", tracked.QuoteAll(links))
 	return fault.Hint(err, "once the links are gone or changed here, push them first: iwx-queue push --delete %s", queue.Join(links))
 }
 
 // linksTo returns the tracked links whose tracked target is at or below some paths, except for the links that are there
 // themselves.
 func linksTo(root string, set *tracked.Set, covers func(string) bool) (links []outsideLink) {
-	for _, item := range set.Files.Items() {
-		if item.Kind != queue.ItemLink || covers(item.Path) {
+	for path, row := range set.Files {
+		if row.Kind != queue.ItemLink || covers(path) {
 			continue
 		}
-		if target := targetOf(root, item); set.Has(target) && covers(target) {
-			links = append(links, outsideLink{path: item.Path, target: target})
+		if target := targetOf(root, *row.Item); set.Has(target) && covers(target) {
+			links = append(links, outsideLink{path: path, target: target})
 		}
 	}
+	slices.SortFunc(links, func(a, b outsideLink) int { return strings.Compare(a.path, b.path) })
 	return links
 }
 
@@ -176,9 +175,9 @@ func unpackaged(ctx context.Context, server *local.Server, set *tracked.Set, lin
 	if links == nil {
 		return nil
 	}
-	targets := baseline.Files{}
+	targets := install.Files{}
 	for _, link := range links {
-		targets[link.target] = set.Files[link.target]
+		targets[link.target] = *set.Version(link.target)
 	}
 	packaged := install.Node{Paths: server.Paths}.Packaged(ctx, targets)
 	for _, link := range links {
@@ -200,33 +199,17 @@ func checkUntrackedTargets(ctx context.Context, server *local.Server, set *track
 	return fault.Hint(err, "stop tracking the links too: iwx-queue untrack %s", queue.Join(slices.Concat(paths, links)))
 }
 
-// checkUndoneTargets fails if undoing push number seq would remove the target of a link that was pushed later. An earlier
-// link has worked without the push.
-func checkUndoneTargets(ctx context.Context, server *local.Server, seq uint64, push *queue.Push) error {
-	set, err := tracked.Load(ctx, server, nil)
-	if err != nil {
-		return err
-	}
-	later := lists.Filter(linksTo(server.Root, set, push.Covers()), func(link outsideLink) bool {
-		return set.OriginOf(link.target) == seq && set.OriginOf(link.path) > seq
+// checkUndoneTargets fails if undoing a push would remove the target of a link that was pushed later. An earlier link has
+// worked without the push.
+func checkUndoneTargets(ctx context.Context, server *local.Server, set *tracked.Set, push *baseline.Entry) error {
+	before := set.History.State(slices.Min(append([]uint64{push.Seq}, push.Corrects...))-1, nil)
+	later := lists.Filter(linksTo(server.Root, set, host.NewPathSet(push.Changed()).Covers), func(link outsideLink) bool {
+		return set.Files[link.target].Entry == push && set.Files[link.path].Entry.Seq > push.Seq && !before.Has(link.target)
 	})
-	if later == nil {
-		return nil
-	}
-	key, err := tracked.Key(server)
-	if err != nil {
-		return err
-	}
-	targets := lists.Map(later, func(link outsideLink) string { return link.target })
-	before, err := tracked.ReadHistory(ctx, server, key, targets, lists.Set(append([]uint64{seq}, push.Corrects...)))
-	if err != nil {
-		return err
-	}
-	isNew := func(link outsideLink) bool { return tracked.VersionAt(before.Last, link.target).Kind == queue.ItemGone }
-	links := unpackaged(ctx, server, set, lists.Filter(later, isNew))
+	links := unpackaged(ctx, server, set, later)
 	if links == nil {
 		return nil
 	}
-	err = fault.New(fault.Failed, "cannot undo entry %d: it has created what the nodes' %s links to", seq, tracked.QuoteAll(links))
-	return fault.Hint(err, "undo the push of the link first: iwx-queue undo %d\nor %s", set.OriginOf(links[0]), pushInstead)
+	err := fault.New(fault.Failed, "cannot undo entry %d: it has created what the nodes' %s links to", push.Seq, tracked.QuoteAll(links))
+	return fault.Hint(err, "undo the push of the link first: iwx-queue undo %d\nor %s", set.Files[links[0]].Entry.Seq, pushInstead)
 }

@@ -2,11 +2,12 @@ package pushes
 
 import (
 	"context"
-	"path/filepath"
+	"slices"
 
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/ops/queue/entries"
+	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/queue"
 	"iwx/lib/queue/install"
 	"iwx/lib/state"
@@ -19,36 +20,40 @@ import (
 // Otherwise it only asks if all that the nodes have in a directory would go: an empty or missing directory is more often
 // a failed checkout or mount than an order to delete everything.
 func (d *Draft) ConfirmDeletions(ctx context.Context, isInteractive bool) error {
-	if !d.Push.Deletes() {
+	isGone := func(version queue.Item) bool { return version.Kind == queue.ItemGone }
+	if d.Revision.Sweep == nil && !slices.ContainsFunc(d.Revision.Files, isGone) {
 		return nil
 	}
 	var affected []cluster.Node
 	if isInteractive {
 		affected = d.listDeletions(ctx)
 	}
-	doubtful := d.emptyTrees()
-	for _, it := range d.Push.Named() {
-		old, isKnown := d.known[it.Path]
-		if it.Kind == queue.ItemGone && (!isKnown || old.Kind.IsDir()) {
-			doubtful = append(doubtful, it)
-		}
-	}
-	if d.options.isRepeat {
-		doubtful = nil // See checkEmptied.
-	}
+	doubtful := d.emptyDirectories()
 	switch {
 	case doubtful != nil:
-		return d.Server.Ask("this server has nothing in %s: delete all that the nodes have there?", pathList(doubtful))
+		return d.Server.Ask("this server has nothing in %s: delete all that the nodes have there?", tracked.QuoteAll(doubtful))
 	case affected != nil:
 		return d.Server.Ask("delete files on %s?", entries.NameList(affected))
 	}
 	return nil
 }
 
-// emptyTrees returns the named directories in which the push deletes everything.
-func (d *Draft) emptyTrees() []queue.Item {
-	filled := lists.Set(lists.Map(d.Push.Items, func(it queue.Item) string { return filepath.Dir(it.Path) }))
-	return lists.Filter(d.Push.Named(), func(it queue.Item) bool { return it.Kind == queue.ItemTree && !filled[it.Path] })
+// emptyDirectories returns the named paths at which the push deletes a whole directory, or all that is in one.
+func (d *Draft) emptyDirectories() []string {
+	if !d.options.Delete {
+		return nil
+	}
+	filled := map[string]bool{}
+	for path := range d.scan.Files {
+		filled[queue.Parent(path)] = true
+	}
+	return lists.Filter(d.paths, func(path string) bool {
+		if version := d.scan.Files[path]; version != nil {
+			return version.Kind == queue.ItemDir && !filled[path]
+		}
+		old, isKnown := d.set.Files[path]
+		return !isKnown || old.Kind.IsDir()
+	})
 }
 
 // listDeletions prints what the push would delete on the nodes. It returns the nodes that would lose files, and those
@@ -61,12 +66,11 @@ func (d *Draft) listDeletions(ctx context.Context) (affected []cluster.Node) {
 	}
 	var notes nodeNotes
 	for i, answer := range answers {
-		deleted := install.DeletedIn(string(answer.Stdout))
 		switch {
-		case answer.Failure() != "":
-			d.Server.Warnf("cannot tell what %s would delete: %s", answer.Server, answer.Failure())
-		case deleted != nil:
-			notes.add("this push deletes "+human.JoinAtMost(deleted, 12), answer.Server)
+		case answer.Error != "":
+			d.Server.Warnf("cannot tell what %s would delete: %s", answer.Node, answer.Error)
+		case answer.Deleted != nil:
+			notes.add("this push deletes "+tracked.QuoteAll(answer.Deleted), answer.Node)
 		default:
 			continue
 		}
@@ -81,29 +85,26 @@ func KeptIn(op queue.OpID) string { return install.KeptIn(host.At(""), op) }
 
 // NoteOldFiles says on which nodes the finished push has deleted or replaced files, which may have been edited there.
 func (d *Draft) NoteOldFiles(ctx context.Context) error {
-	for seq := d.First.Seq; seq <= d.Last(); seq++ {
-		op := queue.OpID{Epoch: d.First.Epoch, Seq: seq}
-		attempts, err := d.Server.Store.LastAttempts(ctx, op)
-		if err != nil {
-			return err
-		}
-		var notes nodeNotes
-		for _, node := range d.Nodes {
-			attempt := lists.Find(attempts, func(a state.Attempt) bool { return a.Node == node.ID })
-			if attempt == nil {
-				continue
-			}
-			replaced, deleted := install.ReadOutput(attempt.Stdout.String())
-			if deleted != nil {
-				notes.add("deleted "+human.JoinAtMost(deleted, 12), node.Name)
-				notes.add("deleted files are kept in "+KeptIn(op), node.Name)
-			}
-			if replaced {
-				notes.add("replaced files are kept in "+KeptIn(op), node.Name)
-			}
-		}
-		notes.print(d.Server)
+	attempts, err := d.Server.Store.LastAttempts(ctx, d.First)
+	if err != nil {
+		return err
 	}
+	var notes nodeNotes
+	for _, node := range d.Nodes {
+		attempt := lists.Find(attempts, func(a state.Attempt) bool { return a.Node == node.ID })
+		if attempt == nil {
+			continue
+		}
+		replaced, deleted := install.ReadOutput(attempt.Stdout.String())
+		if deleted != nil {
+			notes.add("deleted "+human.JoinAtMost(deleted, 12), node.Name)
+			notes.add("deleted files are kept in "+KeptIn(d.First), node.Name)
+		}
+		if replaced {
+			notes.add("replaced files are kept in "+KeptIn(d.First), node.Name)
+		}
+	}
+	notes.print(d.Server)
 	return nil
 }
 

@@ -1,5 +1,5 @@
-// Package pushes has the rules of iwx-queue push, undo and untrack. On the manager, it turns files into entries and fits those
-// in with earlier pushes and the baseline. Package receive carries out such an entry.
+// Package pushes has the manager's side of iwx-queue push, undo and untrack, each of which queues a queue.Revision.
 //
-// Package install reads and writes the files, and package baseline has the pure functions that combine pushes.
+// Package baseline derives the tracked files from those, package tracked compares a server with them, and package receive
+// carries out an entry.
 package pushes

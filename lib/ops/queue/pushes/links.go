@@ -3,6 +3,7 @@ package pushes
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -16,10 +17,7 @@ import (
 // has no such link gets the files in another place than the manager has them, so the link is named. If a node has
 // nothing at that path, nothing there can be using it, and that is a likely mistake.
 func (d *Draft) checkLinkedParents(ctx context.Context) error {
-	if d.options.Follow {
-		return nil
-	}
-	for _, link := range d.files.LinkedParents {
+	for _, link := range d.linkedParents() {
 		found, err := d.LookAt(ctx, link.Path)
 		if err != nil {
 			return err
@@ -42,9 +40,9 @@ func (d *Draft) checkLinkedParents(ctx context.Context) error {
 }
 
 // realPaths returns where the manager has the named paths that are below a link.
-func (d *Draft) realPaths(link install.Link) []string {
+func (d *Draft) realPaths(link linkedParent) []string {
 	var paths []string
-	for _, name := range d.Push.NamedPaths() {
+	for _, name := range d.paths {
 		if rest, isBelow := strings.CutPrefix(name, link.Path+"/"); isBelow {
 			paths = append(paths, filepath.Join(link.Target, rest))
 		}
@@ -52,10 +50,19 @@ func (d *Draft) realPaths(link install.Link) []string {
 	return paths
 }
 
-// WarnOfMovedLink adds a warning to the batch if a link that the push has followed leads elsewhere by now.
-func (d *Draft) WarnOfMovedLink() {
-	if link := d.files.MovedLink(); link != "" {
-		d.Warnings = append(d.Warnings,
-			"the link to "+queue.Quote(link)+" has changed since it was read; to send its new target, repeat this push")
+// linkedParent is a directory that is a symbolic link.
+type linkedParent struct{ Path, Target string }
+
+// linkedParents returns those above the paths that are pushed for the first time.
+func (d *Draft) linkedParents() (links []linkedParent) {
+	for _, version := range d.Revision.Files {
+		_, isKnown := d.set.Files[version.Path]
+		if version.Kind != queue.ItemParent || isKnown || d.options.Follow || d.rules.Owner(version.Path).Follow {
+			continue
+		}
+		if _, err := os.Readlink(d.Server.Root + version.Path); err == nil {
+			links = append(links, linkedParent{version.Path, install.Resolve(d.Server.Root, version.Path)})
+		}
 	}
+	return links
 }

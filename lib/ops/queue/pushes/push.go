@@ -1,242 +1,237 @@
 package pushes
 
 import (
+	"bytes"
 	"context"
+	"errors"
+	"io/fs"
+	"maps"
 	"slices"
-	"strings"
 	"time"
 
+	"iwx/lib/cluster"
 	"iwx/lib/local"
-	"iwx/lib/ops/node/adhoc"
+	"iwx/lib/ops/queue/catchup"
 	"iwx/lib/ops/queue/entries"
 	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
-	"iwx/lib/queue/filelint"
 	"iwx/lib/queue/install"
 	"iwx/lib/queue/lint"
-	"iwx/lib/state"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
-	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
+	"iwx/lib/sys/wait"
 )
-
-// Options say what to push, and how.
-type Options struct {
-	entries.Audience
-	NoBaseline  bool     // do not track the paths, although the push is for all nodes
-	Names       []string // files and directories on this server
-	Mode, Owner string   // see install.Reader
-	Delete      bool     // also delete what this server does not have
-	Follow      bool     // copy the targets of symbolic links
-
-	Check, Reload string         // shell commands
-	IfChanged     bool           // reload only after a change
-	Timeout       *time.Duration // nil means queue.timeout
-	NodesOnly     bool           // the commands do not run on the manager first
-	Sensitive     bool
-	Quiet         bool // print only warnings
-
-	// These are for the pushes that FindRepeats returns.
-	isRepeat    bool
-	hasNewFiles bool                   // it has files that are not tracked yet
-	overrides   []Options              // other ways to read some of its files
-	skip        func(path string) bool // see install.Reader.Skip
-	pushedNext  host.PathSet           // the paths that the following pushes change
-}
-
-// IsZero reports whether the options neither name files nor say how to push them.
-func (o Options) IsZero() bool {
-	return len(o.Names) == 0 && o.flags() == nil && o.Check == "" && o.Reload == "" && !o.IfChanged && !o.Delete
-}
-
-// flags returns the words of the options that a queue.Push has no field for.
-func (o Options) flags() (words []string) {
-	add := func(flag, value string) {
-		if value != "" {
-			words = append(words, flag, value)
-		}
-	}
-	if o.Baseline {
-		words = append(words, "--baseline")
-	}
-	if o.NoBaseline {
-		words = append(words, "--no-baseline")
-	}
-	add("--node", strings.Join(o.Include, ","))
-	add("--exclude", strings.Join(o.Exclude, ","))
-	add("--rolling", o.Rolling)
-	add("--mode", o.Mode)
-	add("--owner", o.Owner)
-	if o.Follow {
-		words = append(words, "--follow-links")
-	}
-	if o.Timeout != nil {
-		add("--timeout", o.Timeout.String())
-	}
-	if o.NodesOnly {
-		words = append(words, "--nodes-only")
-	}
-	if o.Sensitive {
-		words = append(words, "--sensitive")
-	}
-	return words
-}
 
 // Draft is a push that has not been queued yet.
 type Draft struct {
 	*entries.Batch
-	Push *queue.Push
+	Revision queue.Revision
+
+	// Lost names the tracked paths that the manager lacks as a whole. The push leaves them out, and should then fail.
+	Lost error
 
 	options   Options
-	files     *install.Reader
-	key       queue.DigestKey
-	versions  []queue.Item // of the items of Push, in the same order; see package tracked
-	set       *tracked.Set // the tracked pushes of its paths
-	history   *tracked.History
-	secrets   state.Secrets
-	readAt    uint64         // the end of the log before the files were read
-	known     baseline.Files // what the baseline has at the pushed paths
-	isTracked bool           // set by Prepare
-	mistakes  []lint.Finding // serious ones, beside those that the reader has found; set by Prepare
-	cautions  []lint.Finding // the others, which do not stop a script; set by Prepare
+	isPreview bool
+	set       *tracked.Set
+	scanner   *install.Scanner
+
+	paths   []string    // the named ones, or with All the outermost rules
+	rules   queue.Rules // the set's, with the options applied
+	missing []string    // the named paths that the manager lacks
+	scan    *tracked.Scan
+	changes tracked.Changes
+	rows    map[string][]baseline.Row // the earlier ones of the changed and the named paths
+
+	contents    map[string][]byte // by digest
+	secretPaths []string          // all, of which newSecrets are not stored yet
+	newSecrets  []string
+
+	mistakes []lint.Finding // serious ones; set by Prepare
+	cautions []lint.Finding // the others, which do not stop a script
 }
 
-// Read reads the files of a push on the manager. It changes nothing.
-func Read(ctx context.Context, server *local.Server, o Options) (*Draft, error) {
-	batch, err := entries.NewBatch(ctx, server, o.Audience)
-	if err != nil {
-		return nil, err
-	}
-	batch.Quiet = o.Quiet
-	head, err := server.Store.Head(ctx)
-	if err != nil {
-		return nil, err
-	}
-	files, err := readFiles(ctx, server, o)
-	if err != nil {
-		return nil, err
-	}
-	push := &queue.Push{
-		Items: files.Items, Check: o.Check, Reload: o.Reload, IfChanged: o.IfChanged, Exact: o.Delete || o.Follow,
-		Flags: o.flags(),
-	}
-	draft := &Draft{Batch: batch, Push: push, options: o, files: files, readAt: head.Seq}
-	batch.Append = draft.appendIfNewest
-	if batch.Targets.Scope == queue.ScopeMembers && !o.NoBaseline && (o.isRepeat || !isTemporary(push)) {
-		batch.Targets.Scope = queue.ScopeBaseline
-	}
-	if draft.key, err = tracked.Key(server); err != nil {
-		return nil, err
-	}
-	draft.versions = tracked.VersionsOf(draft.key, push.Items)
-	if draft.set, err = tracked.Load(ctx, server, push.NamedPaths()); err != nil {
-		return nil, err
-	}
-	draft.known = draft.set.Files
-	return draft, draft.markSecrets(ctx)
-}
+// changeLimit is how long a push waits for another program to finish writing.
+const changeLimit = 5 * time.Second
 
-// isTemporary reports whether all paths of a push are in directories that the system empties by itself.
-func isTemporary(push *queue.Push) bool {
-	return !slices.ContainsFunc(push.NamedPaths(), func(name string) bool { return !tracked.IsTemporary(name) })
-}
-
-// readFiles reads the files that the options name.
-func readFiles(ctx context.Context, server *local.Server, o Options) (*install.Reader, error) {
-	files := &install.Reader{
-		Paths: server.Paths, Shares: server.Config.Storage.Paths(),
-		Mode: o.Mode, Owner: o.Owner, Delete: o.Delete, Follow: o.Follow,
-		Skip: install.Node{Paths: server.Paths}.IsManaged,
-	}
-	if o.skip != nil {
-		files.Skip = o.skip
-	}
-	if err := files.Read(ctx, o.Names); err != nil {
-		return nil, err
-	}
-	for _, override := range o.overrides {
-		part, err := readFiles(ctx, server, override)
-		if err != nil {
+// Read finds out what a push changes. It queues nothing. A draft for a preview has the files that may be out of date too.
+func Read(ctx context.Context, server *local.Server, options Options, isPreview bool) (draft *Draft, err error) {
+	if !options.Force && !isPreview {
+		if err := catchup.Refuse(ctx, server); err != nil {
 			return nil, err
 		}
-		files.Override(part)
 	}
-	return files, nil
-}
-
-// Compare asks the nodes what the push would change there.
-func (d *Draft) Compare(ctx context.Context) ([]adhoc.Answer, error) {
-	return compare(ctx, d.Batch, d.Nodes, d.Push, d.options.Timeout, false)
-}
-
-// Prepare checks the push unless force is set, fits it in with the earlier ones, and fills the batch with its entries.
-func (d *Draft) Prepare(ctx context.Context, force bool) (err error) {
-	limitGarbage(d.Push)
-	if d.history, err = tracked.ReadHistory(ctx, d.Server, d.key, d.Push.NamedPaths(), nil); err != nil {
-		return err
-	}
-	if !force {
-		if err := d.check(ctx); err != nil {
-			return err
+	waited := wait.Stopwatch()
+	for {
+		draft = &Draft{options: options, isPreview: isPreview}
+		if draft.Batch, err = entries.NewBatch(ctx, server, options.Audience); err != nil {
+			return nil, err
+		}
+		draft.Quiet, draft.Append = options.Quiet, draft.append
+		err := tracked.WithCache(ctx, server, func(scanner *install.Scanner) error { return draft.read(ctx, scanner) })
+		if !errors.Is(err, install.ErrChanging) {
+			return draft, err
+		}
+		if waited() > changeLimit {
+			return nil, fault.Hint(fault.New(fault.Failed, "nothing was queued: %w", err), "repeat this push once that has ended")
+		}
+		if err := wait.Sleep(ctx, 20*time.Millisecond); err != nil {
+			return nil, err
 		}
 	}
-	if d.options.isRepeat {
-		if err := d.checkEmptied(); err != nil {
-			return err
-		}
-	}
-	if len(d.set.Pushes) > 0 && d.Targets.Scope == queue.ScopeMembers && !d.options.NoBaseline {
-		d.Targets.Scope = queue.ScopeBaseline
-	}
-	push, isSensitive := d.entryPush()
-	push.Unchanged = !d.options.isRepeat && d.isUnchanged() // A repeat may repair a node's own edit.
-	d.isTracked = d.Targets.Scope == queue.ScopeBaseline
-	if err := d.checkJobs(ctx); err != nil {
-		return err
-	}
-	if err := d.relate(ctx, push); err != nil {
-		return err
-	}
-	if err := addEntries(d.Batch, push, d.options.Timeout, isSensitive); err != nil {
-		return err
-	}
-	return d.checkLinkedParents(ctx)
 }
 
-// RecordEdits notes the files that the check and the reload of a queued push have changed on this server. A new node
-// generates them too, so they are not out of date.
-func (d *Draft) RecordEdits(ctx context.Context) error {
-	if !d.isTracked || !d.Push.HasCommands() || d.options.NodesOnly {
+func (d *Draft) read(ctx context.Context, scanner *install.Scanner) (err error) {
+	d.scanner = scanner
+	if d.set, err = tracked.Open(ctx, d.Server); err != nil {
+		return err
+	}
+	if _, err := d.set.Review(ctx); err != nil {
+		return err
+	}
+	d.Revision = queue.Revision{Kind: queue.RevisionPush, Manager: d.Server.Identity.NodeID}
+	if err := d.settleRules(); err != nil {
+		return err
+	}
+	if d.scan, err = d.set.Scan(ctx, scanner, d.rules, d.paths); err != nil {
+		return err
+	}
+	if d.options.All {
+		scanner.Trim()
+	}
+	if err := d.findChanges(ctx); err != nil {
+		return err
+	}
+	if err := d.readContents(ctx); err != nil {
+		return err
+	}
+	if err := d.markSecrets(ctx); err != nil {
+		return err
+	}
+	return d.addParents(ctx)
+}
+
+// settleRules finds the paths, and applies the options to their rules. A path only gets a rule of its own if it has none,
+// or if its options differ from those of the rule above it.
+func (d *Draft) settleRules() (err error) {
+	o := d.options
+	d.rules = maps.Clone(d.set.Rules)
+	if o.All {
+		d.paths, d.Targets.Scope = tracked.Outermost(d.set.Roots()), queue.ScopeBaseline
 		return nil
 	}
-	versions := *d.Push
-	versions.Items = d.versions
-	return tracked.WatchPush(d.Server, d.key, &versions).Record(ctx, d.Last())
+	namer := newNamer(d.Server, d.set.Rules)
+	if d.paths, err = namer.paths(o.Names, o.Follow); err != nil {
+		return err
+	}
+	isLasting := func(path string) bool { return !tracked.IsTemporary(path) || d.set.Rules.Tracks(path) }
+	if d.Targets.Scope == queue.ScopeMembers && !o.NoBaseline && slices.ContainsFunc(d.paths, isLasting) {
+		d.Targets.Scope = queue.ScopeBaseline
+	}
+	d.Revision.IsOneOff = d.Targets.Scope != queue.ScopeBaseline
+
+	for _, path := range slices.Sorted(slices.Values(d.paths)) {
+		owner := d.rules.Owner(path)
+		rule := o.change(owner)
+		info, err := d.checkNamed(path, rule)
+		if err != nil {
+			return err
+		}
+		if info == nil {
+			d.missing = append(d.missing, path)
+		}
+		if (info == nil || !info.IsDir()) && !owner.Off && owner.Path != path {
+			rule.Delete = owner.Delete // The flag only says that this file may go.
+		}
+		if rule == owner && !owner.Off {
+			continue
+		}
+		if owner.Off && !rule.Follow && info != nil && info.IsDir() {
+			if err := namer.checkNoAlias(path); err != nil {
+				return err
+			}
+		}
+		rule.Path, rule.Off = path, false
+		tracked.SetRule(d.rules, rule)
+	}
+	return nil
 }
 
-// Mistakes returns the likely mistakes in the push. If they are serious, a script must not continue without --yes.
-func (d *Draft) Mistakes() (found []lint.Finding, serious bool) {
-	if d.options.isRepeat && !d.options.hasNewFiles {
-		return d.cautions, false // The operator has accepted the others before.
-	}
-	found = lists.Map(d.files.Findings, func(f filelint.Finding) lint.Finding { return lint.Finding(f) })
-	found = append(found, d.mistakes...)
-	serious = len(found) > 0
-	found = append(found, d.cautions...)
-	managed := lists.Filter(d.Push.Items, func(it queue.Item) bool {
-		return it.Kind != queue.ItemParent && filelint.Managed(it.Path, it.Content)
-	})
-	if managed != nil {
-		found = append(found, lint.Finding{
-			Detail: "iwx manages these on each server, where they may have to differ: " + pathList(managed),
-			Remedy: "push only your own files; change these with iwx's tools, such as iwx-site edit and iwx-cluster-setup config",
-		})
-	}
-	return found, serious
+// IsEmpty reports whether a push of all files has nothing to do.
+func (d *Draft) IsEmpty() bool {
+	return d.options.All && d.Revision.Files == nil && d.Revision.Overwrite == nil
 }
 
-// pathList returns the quoted paths of the items, and leaves some out if there are many.
-func pathList(items []queue.Item) string {
-	return human.JoinAtMost(lists.Map(items, func(it queue.Item) string { return queue.Quote(it.Path) }), 12)
+// changed returns the versions of the revision without the directories above them.
+func (d *Draft) changed() []queue.Item {
+	return lists.Filter(d.Revision.Files, func(version queue.Item) bool { return version.Kind != queue.ItemParent })
+}
+
+// readContents reads the changed files. It fails with install.ErrChanging unless they are still as the scan has found them.
+func (d *Draft) readContents(ctx context.Context) error {
+	d.contents = map[string][]byte{}
+	here, size := install.Node{Paths: d.Server.Paths}, int64(0)
+	for _, version := range d.Revision.Files {
+		if _, isRead := d.contents[string(version.Content)]; isRead || version.Kind != queue.ItemFile {
+			continue
+		}
+		content, err := here.ReadFile(version.Path)
+		if errors.Is(err, fs.ErrNotExist) || err == nil && !bytes.HasPrefix(d.scanner.Key.Of(content), version.Content) {
+			err = install.ErrChanging
+		}
+		if err != nil {
+			return fault.Errorf("cannot read %s: %w", version.Path, err)
+		}
+		d.contents[string(version.Content)] = content
+		size += int64(len(content))
+		if err := errors.Join(tracked.CheckSize(len(d.Revision.Files), size), ctx.Err()); err != nil {
+			return err
+		}
+	}
+	if d.scan.Followed == nil || d.Revision.Files == nil {
+		return nil
+	}
+	// A certificate and its key must not be from before and after their links have moved.
+	again, err := d.set.Scan(ctx, d.scanner, d.rules, d.paths)
+	if err == nil && !maps.EqualFunc(again.Files, d.scan.Files, (*queue.Item).Matches) {
+		return fault.Errorf("cannot read what %s leads to: %w", d.scan.Followed[0], install.ErrChanging)
+	}
+	return err
+}
+
+// addParents adds the untracked directories above the changed paths, which a node creates if it lacks them.
+func (d *Draft) addParents(ctx context.Context) error {
+	isListed := host.NewPathSet(pathsOf(d.Revision.Files))
+	for _, version := range d.Revision.Files {
+		for dir := queue.Parent(version.Path); dir != "" && !isListed[dir] && version.Kind != queue.ItemGone; dir = queue.Parent(dir) {
+			isListed[dir] = true
+			if d.set.Has(dir) {
+				continue
+			}
+			found, err := d.scanner.Look(ctx, dir, true)
+			if err != nil {
+				return err
+			}
+			if found.Kind != queue.ItemDir {
+				return fault.Errorf("cannot read %s: %w", dir, install.ErrChanging)
+			}
+			found.Kind = queue.ItemParent
+			d.Revision.Files = append(d.Revision.Files, found.Item)
+		}
+	}
+	queue.SortItems(d.Revision.Files)
+	return nil
+}
+
+// Lagging returns the members that are unreachable, have not run the last push, or lack the files of a skipped one.
+func (d *Draft) Lagging(ctx context.Context) ([]cluster.Node, error) {
+	members, err := d.Server.Store.Statuses(ctx)
+	isLagging := func(n cluster.Node) bool {
+		return !d.isCurrent(n) || n.QueueState() == cluster.StateUnreachable || n.Status.Skips.Lacked != 0
+	}
+	if err != nil || len(d.paths) == 0 {
+		return nil, err
+	}
+	return lists.Filter(members, isLagging), nil
 }

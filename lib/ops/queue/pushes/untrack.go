@@ -2,7 +2,7 @@ package pushes
 
 import (
 	"context"
-	"path/filepath"
+	"errors"
 	"slices"
 
 	"iwx/lib/cluster"
@@ -10,94 +10,106 @@ import (
 	"iwx/lib/ops/queue/entries"
 	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/queue"
-	"iwx/lib/queue/baseline"
-	"iwx/lib/queue/filelint"
 	"iwx/lib/state"
-	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 )
 
-// Untrack takes all pushes of some paths out of the baseline. The nodes keep their files. Repeating it is safe.
-func Untrack(ctx context.Context, server *local.Server, names []string) error {
-	var paths []string
-	for _, name := range names {
-		path, err := filepath.Abs(name)
-		if err != nil {
+// Untrack stops tracking some paths on the selected servers, or without a selection on all. They keep their files.
+// Repeating it is safe.
+func Untrack(ctx context.Context, server *local.Server, names []string, selection cluster.Selection) error {
+	for {
+		if err := untrack(ctx, server, names, selection); !errors.Is(err, state.ErrOvertaken) {
 			return err
 		}
-		_, inside := filelint.Within(server.Root, path)
-		paths = append(paths, inside)
 	}
-	set, err := tracked.Load(ctx, server, nil)
+}
+
+func untrack(ctx context.Context, server *local.Server, names []string, selection cluster.Selection) error {
+	set, err := tracked.Open(ctx, server)
 	if err != nil {
 		return err
 	}
-	nodes, err := server.Store.Statuses(ctx)
+	named, err := newNamer(server, set.Rules).paths(names, false)
 	if err != nil {
 		return err
 	}
-	u := untracking{paths: paths, set: set, nodes: nodes}
-	var list []entries.Voiding
-	var refusal error
-	err = server.Store.Commands(ctx, state.EntryFilter{Baseline: true, Newest: true}, func(e *baseline.Entry, _ []state.Void) bool {
-		if !u.isTouchedBy(e) {
-			return true
-		}
-		list, refusal = append(list, entries.Voiding{Seq: e.Seq, Targets: e.Targets}), u.check(e)
-		return refusal == nil
+	roots := set.Roots()
+	paths := lists.Filter(tracked.Outermost(named), func(path string) bool {
+		return set.Rules.Tracks(path) || slices.ContainsFunc(roots, func(root string) bool { return host.Within(root, path) })
 	})
-	if err != nil {
-		return err
-	}
-	if refusal != nil {
-		return refusal
-	}
-	if list == nil {
-		server.Notef("nothing to do: %s is not tracked", tracked.QuoteAll(paths))
+	if paths == nil {
+		server.Notef("nothing to do: %s is not tracked", tracked.QuoteAll(named))
 		return nil
 	}
-	if err := checkUntrackedTargets(ctx, server, set, paths); err != nil {
+
+	revision := &queue.Revision{Kind: queue.RevisionUntrack, Manager: server.Identity.NodeID}
+	words, result := []string{"iwx-queue", "untrack"}, "; the nodes keep their files, and new nodes will not get them"
+	if selection.IsZero() {
+		err = untrackEverywhere(ctx, server, set, paths, revision)
+	} else {
+		var servers []cluster.Node
+		servers, err = entries.SelectServers(ctx, server, selection)
+		revision.Exceptions = exceptionsFor(set, paths, servers)
+		words, result = append(words, "--node", lists.Join(servers, ",", entries.NodeName)), " on "+entries.NameList(servers)
+	}
+	if err != nil {
 		return err
 	}
-	slices.Reverse(list)
-	if _, err := server.Store.Append(ctx, entries.VoidDrafts(server, list, queue.Cancelled, "no longer tracked")...); err != nil {
+	if revision.Untracked == nil && revision.Exceptions == nil {
+		server.Notef("nothing to do: %s is already excepted%s", tracked.QuoteAll(paths), result)
+		return nil
+	}
+	revision.Line = queue.Join(append(words, paths...))
+	revision.ScriptLine = revision.Line
+	if err := queueQuietly(ctx, server, set, revision); err != nil {
 		return err
 	}
-	server.Poke()
-	server.Notef("stopped tracking %s; the nodes keep their files, and new nodes will not get them", tracked.QuoteAll(paths))
+	server.Notef("stopped tracking %s%s", tracked.QuoteAll(paths), result)
 	return nil
 }
 
-// untracking is a call of Untrack.
-type untracking struct {
-	paths []string
-	set   *tracked.Set
-	nodes []cluster.Node
+// untrackEverywhere makes a revision forget the paths. One that is in a tracked directory gets a rule that is off.
+func untrackEverywhere(ctx context.Context, server *local.Server, set *tracked.Set, paths []string, revision *queue.Revision) error {
+	revision.Untracked = paths
+	for _, path := range paths {
+		if set.Rules.Tracks(queue.Parent(path)) {
+			revision.Rules = append(revision.Rules, queue.Rule{Path: path, Off: true})
+		}
+	}
+	return checkUntrackedTargets(ctx, server, set, paths)
 }
 
-// isTouchedBy reports whether an entry gives new nodes anything at or below the paths.
-func (u *untracking) isTouchedBy(e *baseline.Entry) bool {
-	covered := host.NewPathSet(u.paths)
-	isCovered := func(item queue.Item) bool { return item.Kind != queue.ItemParent && covered.Covers(item.Path) }
-	return e.Push != nil && slices.ContainsFunc(e.Push.Items, isCovered)
+// exceptionsFor returns the exceptions that change if some servers keep their own version of the paths.
+func exceptionsFor(set *tracked.Set, paths []string, servers []cluster.Node) (changed []queue.Exception) {
+	for _, path := range paths {
+		ids := lists.Unique(slices.Concat(set.Exceptions[path], lists.Map(servers, entries.NodeID)))
+		if len(ids) > len(set.Exceptions[path]) {
+			changed = append(changed, queue.Exception{Path: path, Servers: ids})
+		}
+	}
+	return changed
 }
 
-// check fails if cancelling an entry would do more than stop tracking the paths.
-func (u *untracking) check(e *baseline.Entry) error {
-	isPending := func(n cluster.Node) bool { return n.Start <= e.Seq && !n.Settled(e.Seq) }
-	if waiting := lists.Filter(u.nodes, isPending); waiting != nil {
-		err := fault.New(fault.Busy, "nothing was changed, since entry %d is still pending on %s", e.Seq, entries.NameList(waiting))
-		return fault.Hint(err, "wait for it: iwx-queue wait %[1]d\nor cancel it first: iwx-queue cancel %[1]d", e.Seq)
+// queueQuietly adds a revision without files to the baseline.
+func queueQuietly(ctx context.Context, server *local.Server, set *tracked.Set, revision *queue.Revision) error {
+	batch, err := entries.NewBatch(ctx, server, entries.Audience{Baseline: true})
+	if err != nil {
+		return err
 	}
-	covered := host.NewPathSet(u.paths)
-	isNeeded := func(item queue.Item) bool {
-		return item.Kind != queue.ItemParent && !covered.Covers(item.Path) && u.set.OriginOf(item.Path) == e.Seq
+	batch.Quiet, batch.Append = true, appendAfter(server, set)
+	if err := retryHalted(ctx, batch); err != nil {
+		return err
 	}
-	if !slices.ContainsFunc(e.Push.Items, isNeeded) {
-		return nil
+	if err := addRevision(batch, revision); err != nil {
+		return err
 	}
-	named := e.Push.NamedPaths()
-	err := fault.New(fault.Failed, "nothing was changed, since entry %d tracks %s as a whole", e.Seq, tracked.QuoteAll(named))
-	return fault.Hint(err, "stop tracking all of it, and push again what should stay: iwx-queue untrack %s", queue.Join(named))
+	return batch.Queue(ctx)
+}
+
+// appendAfter returns an entries.Batch.Append that fails with state.ErrOvertaken if the set is out of date.
+func appendAfter(server *local.Server, set *tracked.Set) func(context.Context, ...state.Draft) (queue.OpID, error) {
+	return func(ctx context.Context, drafts ...state.Draft) (queue.OpID, error) {
+		return server.Store.AppendRevision(ctx, set.Head.Seq, state.Files{}, drafts...)
+	}
 }

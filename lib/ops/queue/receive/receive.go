@@ -1,160 +1,287 @@
-// Package receive carries out a push on a node, or on a manager that catches up, and gets its secrets there.
+// Package receive carries out a push on a node, or on a manager that catches up. It decides what a revision changes
+// there, fetches the contents, and has package install write them.
 package receive
 
 import (
 	"context"
-	"crypto/sha256"
-	"fmt"
 	"io"
 	"os"
 	"slices"
-	"sync"
 	"time"
 
 	"iwx/lib/local"
-	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
 	"iwx/lib/queue/install"
-	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/wait"
 )
 
-// Delivery is one attempt of a node at a push.
+// Delivery is one attempt of a server at a push.
 type Delivery struct {
 	Op             queue.OpID
-	Push           *queue.Push
-	Stdin          []byte // of the entry
 	IsFirstAttempt bool
 
-	Shell func(line string, isSilent bool) error // runs the check or the reload, if necessary without showing its output
-	Out   io.Writer                              // for the list of replaced files
+	// Shell runs a check or a reload. With isSecret, its output may quote a secret, and must stay out of alerts.
+	Shell func(line string, isSecret bool) error
+	Out   io.Writer // for the list of replaced files
 }
 
-// install fetches the secrets of a push, and installs it. The output of its commands may quote a secret, so that is dropped.
-func (d Delivery) install(ctx context.Context, server *local.Server, op queue.OpID, push *queue.Push) error {
-	isSilent := push.HasSecrets()
-	push, err := newSecretFetcher(server).fill(ctx, op.Seq, push)
-	if err != nil {
-		return err
-	}
-	shell := func(line string) error { return d.Shell(line, isSilent) }
-	return Here(ctx, server).Install(ctx, op, push, shell, d.Out)
+// receiver is a server with the lock on its pushed files.
+type receiver struct {
+	Delivery
+	server   *local.Server
+	node     install.Node
+	set      *tracked.Set
+	mark     install.Mark
+	scanner  *install.Scanner
+	contents local.Secrets
 }
 
-// lockFiles waits until nothing else installs pushed files on this server.
-func lockFiles(ctx context.Context, server *local.Server) (unlock func(), err error) {
+// begin waits until nothing else installs files on this server, and reads what is known about them. The caller calls end.
+func begin(ctx context.Context, server *local.Server, d Delivery) (r *receiver, end func(), err error) {
 	if err := atomicfile.MkdirAll(server.Replaced, 0o700); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	lock, err := input.Wait(ctx, func() (*os.File, error) { return flock.Dir(server.Replaced, flock.Lock) })
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return func() { lock.Close() }, nil
+	r = &receiver{Delivery: d, server: server, node: install.Node{Paths: server.Paths}}
+	if err := r.load(ctx); err != nil {
+		lock.Close()
+		return nil, nil, err
+	}
+	return r, func() { lock.Close() }, nil
 }
 
-// Push carries out a push on this server. Repeating it is safe, even after a crash: it records the op id of the entry
-// last, and does nothing once that is recorded.
-func Push(ctx context.Context, server *local.Server, d Delivery) error {
-	// All processes of an entry share its op id. The digest tells a second push from a repetition of the first.
-	args, _ := d.Push.Args()
-	digest := sha256.Sum256(fmt.Appendf(nil, "%q%s", args, d.Stdin))
-	if done, err := server.Store.OpDone(ctx, d.Op, digest); done || err != nil {
+func (r *receiver) load(ctx context.Context) (err error) {
+	if err := r.node.Recover(r.Op, r.Out); err != nil {
 		return err
 	}
-	unlock, err := lockFiles(ctx, server)
-	if err != nil {
+	if r.mark, err = tracked.PlaceOf(ctx, r.server); err != nil {
 		return err
 	}
-	defer unlock()
-	node := Here(ctx, server)
-	if err := node.Prune(time.Duration(server.Config.Queue.HistoryDays)*24*time.Hour, server.Now()); err != nil {
-		server.Warnf("cannot remove old copies of replaced files: %v", err)
-	}
-	own, err := node.OwnVersion(d.Op)
-	if err != nil {
-		return err
-	}
-	if own != nil {
-		err = d.install(ctx, server, d.Op, own)
-	} else {
-		err = installOrFallBack(ctx, server, d)
-	}
-	if err != nil {
-		return err
-	}
-	return server.Store.RecordOp(ctx, d.Op, digest, server.Now())
-}
-
-// Here returns this server as a receiver of pushes.
-func Here(ctx context.Context, server *local.Server) install.Node {
-	voidOf := func(op queue.OpID) *state.Void {
-		void, _ := await.VoidFor(ctx, server.Store, op.Seq, server.Identity.NodeID) // After an error, the undo fails.
-		return void
-	}
-	return install.Node{
-		Paths:  server.Paths,
-		Start:  server.Identity.Start,
-		Passed: func(op queue.OpID) bool { return voidOf(op) != nil },
-		Done: func(op queue.OpID) bool {
-			void := voidOf(op)
-			return void != nil && void.Disposition == queue.Completed
-		},
-	}
-}
-
-// installOrFallBack installs a push. If that fails, it looks in the log for a correction, and a new node does not halt
-// for files that are out of date anyway.
-func installOrFallBack(ctx context.Context, server *local.Server, d Delivery) error {
-	op, push := d.Op, d.Push
-	fallback := sync.OnceValue(func() *baseline.Fallback { return findFallback(ctx, server, op, push) })
-
-	// A retry goes straight to the correction, since the check may have run into the time limit.
-	var failure error
-	if d.IsFirstAttempt || fallback().Correction == nil {
-		failure = d.install(ctx, server, op, push)
-		if failure == nil || ctx.Err() != nil {
-			return failure
+	if r.isInherited() || r.mark.Through.After(r.Op) {
+		if err := r.awaitLog(ctx); err != nil {
+			return err
 		}
 	}
-	if correction := fallback().Correction; correction != nil {
-		server.Printf("installing entry %d in place of this push\n", correction.Seq)
-		failure = d.install(ctx, server, correction.OpID, correction.Push)
-		isExplicit := slices.Contains(correction.Push.Corrects, op.Seq)
-		if failure == nil || isExplicit {
-			return failure
-		}
-	}
-	if !fallback().Inherited || ctx.Err() != nil {
-		return failure
-	}
-	remainder, isObsolete := fallback().Remainder()
-	if isObsolete { // Commands may still need the files.
-		server.Printf("this push is superseded, so its files are installed without the check and the reload\n")
-		push.Check, push.Reload = "", ""
-		return d.install(ctx, server, op, push)
-	}
-	if remainder == nil {
-		return failure
-	}
-	server.Printf("trying again with the newest version of each file\n")
-	return d.install(ctx, server, op, remainder)
+	r.set, err = tracked.Load(ctx, r.server)
+	return err
 }
 
-// findFallback reads the entries that follow a push. If the log cannot be read, there is no fallback.
-func findFallback(ctx context.Context, server *local.Server, op queue.OpID, push *queue.Push) *baseline.Fallback {
-	self := server.Identity
-	f := &baseline.Fallback{Failed: &baseline.Entry{OpID: op, Push: push}, Inherited: op.Seq < self.Start}
-	_ = server.Store.Commands(ctx, state.EntryFilter{After: op.Seq - 1}, func(e *baseline.Entry, voids []state.Void) bool {
-		if e.Seq == op.Seq {
-			f.Failed.Targets = e.Targets
-		} else if await.VoidOf(voids, self.NodeID) == nil {
-			f.Append(e)
+// isInherited reports whether the entry is from before this server joined.
+func (r *receiver) isInherited() bool { return r.Op.Seq < r.mark.Start }
+
+// awaitLog waits until a node has fetched the later entries that decide about this one.
+func (r *receiver) awaitLog(ctx context.Context) error {
+	if r.server.IsManager() {
+		return nil
+	}
+	return wait.Until(ctx, wait.Every(20*time.Millisecond), func() (bool, error) {
+		contact, err := r.server.Store.Contact(ctx)
+		if err != nil {
+			return false, err
 		}
-		return true
+		head, err := r.server.Store.Head(ctx)
+		return head.Seq >= max(contact.Head, r.mark.Start-1), err
 	})
-	return f
+}
+
+// Sync brings this server's tracked files to their state at the revision of an entry. Repeating it is safe, even after
+// a crash.
+func Sync(ctx context.Context, server *local.Server, d Delivery) error {
+	r, end, err := begin(ctx, server, d)
+	if err != nil {
+		return err
+	}
+	defer end()
+	entry := r.set.History.Find(d.Op.Seq)
+	if entry == nil {
+		return fault.Hint(fault.New(fault.Usage, "sync is an internal command, and entry %d is not a push", d.Op.Seq), "iwx-queue push --all")
+	}
+	if entry.Kind == queue.RevisionAdoption {
+		if err := r.noteAdopted(ctx, entry.Generated); err != nil {
+			return err
+		}
+	}
+	return r.sync(ctx)
+}
+
+// sync installs the entry's own state of the files. If that fails, a later push may have the remedy, so it also tries the
+// newest state. A retry begins with that, since the entry's own check may hang.
+func (r *receiver) sync(ctx context.Context) (err error) {
+	if r.scanner, err = tracked.NewScanner(ctx, r.server); err != nil {
+		return err
+	}
+	r.contents.Key = r.scanner.Key
+
+	own, newest := r.ownTarget(), r.newestTarget()
+	if newest <= own {
+		return r.install(ctx, own)
+	}
+	var failure error
+	if r.IsFirstAttempt {
+		if failure = r.install(ctx, own); failure == nil || ctx.Err() != nil {
+			return failure
+		}
+	}
+	r.server.Printf("installing the files as of entry %d\n", newest)
+	err = r.install(ctx, newest)
+	switch {
+	case err == nil || ctx.Err() != nil || r.ownTarget() == newest:
+		return err
+	case failure != nil:
+		return failure
+	}
+	r.server.Printf("that does not work either, so installing those of entry %d\n", own)
+	return r.install(ctx, own)
+}
+
+// ownTarget returns the number of the entry whose state the server installs at this one. That is a later entry if the
+// server already has its files, or if it corrects this one.
+func (r *receiver) ownTarget() uint64 {
+	history := r.set.History
+	target := max(r.Op.Seq, history.Through(r.mark.Through))
+	due := map[uint64]bool{}
+	for _, entry := range r.entriesUpTo(baseline.End) {
+		isCorrection := entry.Kind == queue.RevisionPush && slices.ContainsFunc(entry.Corrects, func(seq uint64) bool { return due[seq] })
+		if entry.Seq <= r.Op.Seq || isCorrection {
+			due[entry.Seq], target = true, max(target, entry.Seq)
+		}
+	}
+	return target
+}
+
+// newestTarget returns the number of the last entry that the server may take early. It has to wait for its turn at a rolling
+// entry, unless it has got that turn for this one, or serves nobody yet.
+func (r *receiver) newestTarget() uint64 {
+	own := r.set.History.Find(r.Op.Seq)
+	mayRoll := r.isNew() || own != nil && own.Targets.Rolling > 0
+	target := r.ownTarget()
+	for _, entry := range r.entriesUpTo(baseline.End) {
+		if entry.Seq <= target {
+			continue
+		}
+		if entry.Targets.Rolling > 0 && !mayRoll {
+			break
+		}
+		target = entry.Seq
+	}
+	return target
+}
+
+// isNew reports whether the server is still getting the baseline.
+func (r *receiver) isNew() bool { return r.isInherited() || r.isArriving() }
+
+func (r *receiver) isArriving() bool {
+	entry := r.set.History.Find(r.Op.Seq)
+	return entry != nil && entry.Kind == queue.RevisionArrival
+}
+
+// entriesUpTo returns the entries for this server from the present one up to a number. A new server has not run the
+// pushes since its last sync, so it gets those too.
+func (r *receiver) entriesUpTo(last uint64) (entries []*baseline.Entry) {
+	isNew := r.isNew()
+	for _, entry := range r.set.History.Entries {
+		isDue := entry.Seq >= r.Op.Seq || isNew && entry.After(r.mark.Reached)
+		if isDue && entry.Seq <= last && !entry.IsCancelled && entry.IsFor(r.mark.Server, r.mark.Start) {
+			entries = append(entries, entry)
+		}
+	}
+	return entries
+}
+
+// install brings the files to their state at entry number target.
+func (r *receiver) install(ctx context.Context, target uint64) error {
+	plan, err := r.plan(ctx, target, nil)
+	if err != nil {
+		return err
+	}
+	if plan.conflicts != nil {
+		return plan.conflictError()
+	}
+	if err := plan.fill(ctx); err != nil {
+		return err
+	}
+	job := plan.job()
+	if r.isInherited() {
+		job.Rules = withoutChecks(job.Rules)
+	}
+
+	var began time.Time
+	failure := r.node.Install(ctx, job, func(line string) error {
+		if began.IsZero() {
+			began = tracked.FileTime()
+		}
+		return r.run(line, plan.hasSecrets)
+	}, r.Out)
+	if r.mark, err = tracked.PlaceOf(ctx, r.server); err != nil {
+		return err
+	}
+	if !began.IsZero() && r.mark == job.Mark {
+		if err := r.noteGenerated(ctx, plan, job.Rules, began); err != nil {
+			r.server.Warnf("cannot tell which files the check and the reload have written: %s", fault.Message(err))
+		}
+	}
+	return failure
+}
+
+// withoutChecks returns rules for a new server. A later command of the baseline may bring what a check needs, so all of
+// them run at its arrival.
+func withoutChecks(rules []queue.Rule) []queue.Rule {
+	rules = slices.Clone(rules)
+	for i := range rules {
+		rules[i].Check = ""
+	}
+	return rules
+}
+
+// run runs a check or a reload. A new server ignores a failure, and runs the reload again at its arrival.
+func (r *receiver) run(line string, isSecret bool) error {
+	err := r.Shell(line, isSecret)
+	if err != nil && r.isInherited() {
+		r.server.Printf("continuing, since the rest of the baseline may bring what it needs: %s\n", fault.Message(err))
+		return nil
+	}
+	return err
+}
+
+// noteGenerated remembers the files that the commands have written, and tells the manager.
+func (r *receiver) noteGenerated(ctx context.Context, plan *plan, rules []queue.Rule, began time.Time) error {
+	generated, err := r.set.FindGenerated(ctx, r.scanner, plan.state, rules, began)
+	if err != nil || generated == nil {
+		return err
+	}
+	for _, version := range generated {
+		if _, err := io.WriteString(r.Out, install.GeneratedLine(version.Path)); err != nil {
+			return err
+		}
+	}
+	return r.set.ChangeNotes(ctx, func(notes *tracked.Notes) { notes.Add(tracked.Generated, generated...) })
+}
+
+// noteAdopted remembers this server's versions of the files that the reloads of earlier pushes have written.
+func (r *receiver) noteAdopted(ctx context.Context, paths []string) error {
+	if paths == nil {
+		return nil
+	}
+	scanner, err := tracked.NewScanner(ctx, r.server)
+	if err != nil {
+		return err
+	}
+	var versions []queue.Item
+	for _, path := range paths {
+		found, err := scanner.Look(ctx, path, false)
+		if err != nil {
+			return err
+		}
+		versions = append(versions, found.Item)
+	}
+	return r.set.ChangeNotes(ctx, func(notes *tracked.Notes) { notes.Add(tracked.Generated, versions...) })
 }

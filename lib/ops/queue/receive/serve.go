@@ -1,7 +1,6 @@
 package receive
 
 import (
-	"bytes"
 	"context"
 
 	"iwx/lib/cluster"
@@ -9,17 +8,26 @@ import (
 	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/ops/users"
 	"iwx/lib/queue"
-	"iwx/lib/queue/install"
 	"iwx/lib/shareduser"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/input"
 )
 
-// SecretServer gives the nodes the secrets of their entries.
-type SecretServer struct{ Server *local.Server }
+// Source gives the nodes the contents for the digests in their entries.
+type Source struct{ Server *local.Server }
 
-// Secrets returns those secrets of an entry that the manager still has, from the item numbered from on.
-func (s SecretServer) Secrets(ctx context.Context, node *cluster.Registration, seq uint64, from int) (*cluster.Secrets, error) {
+// Contents returns those files with some digests that the manager has.
+func (s Source) Contents(ctx context.Context, digests [][]byte) (*cluster.Secrets, error) {
+	key, err := tracked.ManagerKey(s.Server)
+	if err != nil {
+		return nil, err
+	}
+	answer := &cluster.Secrets{Key: key}
+	answer.Files, answer.Next, err = tracked.Contents(ctx, s.Server, digests, queue.MaxPage)
+	return answer, err
+}
+
+// Secrets returns the password hashes of an entry, or the secrets of an earlier release's push, from a position on.
+func (s Source) Secrets(ctx context.Context, node *cluster.Registration, seq uint64, from int) (*cluster.Secrets, error) {
 	record, err := s.Server.Store.Record(ctx, seq)
 	if err != nil {
 		return nil, err
@@ -31,7 +39,7 @@ func (s SecretServer) Secrets(ctx context.Context, node *cluster.Registration, s
 	if !targets.Include(node.ID, node.Start, seq) {
 		return nil, fault.New(fault.Failed, "entry %d is not for node %s", seq, node.Name)
 	}
-	key, err := tracked.Key(s.Server)
+	key, err := tracked.ManagerKey(s.Server)
 	if err != nil {
 		return nil, err
 	}
@@ -40,41 +48,33 @@ func (s SecretServer) Secrets(ctx context.Context, node *cluster.Registration, s
 		answer.Files, answer.Next, err = users.HashesFor(ctx, s.Server, order, from)
 		return answer, err
 	}
-	push := record.Push()
-	if push == nil {
-		return answer, nil
+	if push := record.Push(); push != nil {
+		answer.Files, answer.Next, err = secretsOf(ctx, s.Server, push, from)
 	}
-	size := 0
-	for i := from; i < len(push.Items); i++ {
-		if !push.Items[i].Secret {
-			continue
-		}
-		content, found, err := storedSecret(ctx, s.Server, key, push.Items[i])
-		if err != nil {
-			return nil, err
-		}
-		if !found {
-			continue
-		}
-		size += len(content)
-		if size > queue.MaxPage && answer.Files != nil {
-			answer.Next = i
-			break
-		}
-		answer.Files = append(answer.Files, content)
-	}
-	return answer, nil
+	return answer, err
 }
 
-// storedSecret returns the content that has the digest of a secret, from this server's state or its own file.
-func storedSecret(ctx context.Context, server *local.Server, key queue.DigestKey, secret queue.Item) ([]byte, bool, error) {
-	content, found, err := server.Store.PendingSecret(ctx, secret.Content)
-	if found || err != nil {
-		return content, found, err
+// secretsOf returns about a page of those secrets of a push that the manager can find. next is as in cluster.Secrets.
+func secretsOf(ctx context.Context, server *local.Server, push *queue.Push, from int) (contents [][]byte, next int, err error) {
+	size := 0
+	for i := from; i < len(push.Items); i++ {
+		secret := &push.Items[i]
+		if !secret.Secret {
+			continue
+		}
+		content, found, err := server.Store.FileContent(ctx, secret.Content[:min(len(secret.Content), queue.ShortDigest)])
+		if err == nil && !found {
+			content, found, err = tracked.FindContent(ctx, server, secret)
+		}
+		if err != nil {
+			return nil, 0, err
+		}
+		if size += len(content); size > queue.MaxPage && contents != nil {
+			return contents, i, nil
+		}
+		if found {
+			contents = append(contents, content)
+		}
 	}
-	content, err = input.Wait(ctx, func() ([]byte, error) { return install.Node{Paths: server.Paths}.ReadFile(secret.Path) })
-	if err != nil {
-		return nil, false, ctx.Err() // An unreadable file counts as changed.
-	}
-	return content, bytes.Equal(key.Of(content), secret.Content), nil
+	return contents, 0, nil
 }

@@ -2,184 +2,281 @@ package tracked
 
 import (
 	"context"
-	"math"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
-	"time"
 
-	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
 	"iwx/lib/queue/install"
-	"iwx/lib/state"
-	"iwx/lib/sys/input"
-	"iwx/lib/sys/wait"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
-// A new node runs the commands of the baseline too, and the reloads of its pushes. So a file that one of them has changed
-// is not out of date. This file finds those changes by looking at the manager's files before and after.
+// Not every difference on the manager is an edit that the nodes should get. This file records and finds the other causes.
 
-// lookLimit is the time for reading the tracked files, which may be on a file system that hangs.
-const lookLimit = 30 * time.Second
-
-// Watch has the tracked files as the manager had them before a command.
-type Watch struct {
-	set    *Set
-	before map[string]string // the fingerprints of those that differed from their pushed version, by path
-	sound  map[string]bool   // those of them that were not out of date
+// Causes returns the cause of each of the manager's differing versions, by path.
+func (s *Set) Causes(ctx context.Context, versions []queue.Item) (map[string]Cause, error) {
+	if len(versions) == 0 {
+		return nil, nil
+	}
+	if err := s.confirmGenerated(ctx); err != nil {
+		return nil, err
+	}
+	causes := map[string]Cause{}
+	for i := range versions {
+		causes[versions[i].Path] = s.Notes.CauseOf(&versions[i])
+	}
+	rows := s.History.RowsOf(func(path string) bool {
+		_, differs := causes[path]
+		return differs
+	})
+	for i := range versions {
+		version := &versions[i]
+		if cause := s.withdrawalOf(version, rows[version.Path]); cause != Edited {
+			causes[version.Path] = cause
+		}
+		if s.Excepts(version.Path, s.server.Identity.NodeID) {
+			causes[version.Path] = Excepted
+		}
+	}
+	return causes, nil
 }
 
-// NewWatch looks at the tracked files.
-func NewWatch(ctx context.Context, server *local.Server) (*Watch, error) {
-	set, err := Load(ctx, server, nil)
+// withdrawalOf returns Undone or Cancelled if such a push had this version, and none for all nodes has followed.
+func (s *Set) withdrawalOf(version *queue.Item, rows []baseline.Row) Cause {
+	hasOtherContent := !s.Version(version.Path).HasContentOf(version)
+	for _, row := range slices.Backward(rows) {
+		isSame := row.Matches(version) || hasOtherContent && row.HasContentOf(version)
+		switch {
+		case row.Entry.UndoneBy != 0 && isSame:
+			return Undone
+		case row.Entry.IsCancelled && isSame && !row.Entry.IsOneOff:
+			return Cancelled
+		case !row.Entry.IsWithdrawn(baseline.End) && row.Entry.Targets.Scope != queue.ScopeNodes:
+			return Edited
+		}
+	}
+	return Edited
+}
+
+// confirmGenerated turns the Doubtful notes into Generated ones if the same commands have written those files on a node.
+// Otherwise somebody may have edited them at just that moment.
+func (s *Set) confirmGenerated(ctx context.Context) error {
+	var confirmed []string
+	generated := map[queue.OpID]host.PathSet{}
+	for path, note := range s.Notes.Files {
+		if note.Cause != Doubtful {
+			continue
+		}
+		if generated[note.Entry] == nil {
+			attempts, err := s.server.Store.LastAttempts(ctx, note.Entry)
+			if err != nil {
+				return err
+			}
+			generated[note.Entry] = host.PathSet{}
+			for _, attempt := range attempts {
+				for _, quoted := range install.ReadGenerated(attempt.Stdout.String()) {
+					generated[note.Entry][quoted] = true
+				}
+			}
+		}
+		if generated[note.Entry][queue.Quote(path)] {
+			confirmed = append(confirmed, path)
+		}
+	}
+	if confirmed == nil {
+		return nil
+	}
+	return s.ChangeNotes(ctx, func(notes *Notes) {
+		for _, path := range confirmed {
+			if note := notes.Files[path]; note.Cause == Doubtful && generated[note.Entry][queue.Quote(path)] {
+				notes.Add(Generated, note.Version)
+			}
+		}
+	})
+}
+
+// differences returns the manager's versions that differ from the last ones that all nodes have got, even if those are not
+// tracked.
+func (s *Set) differences(ctx context.Context) (versions []queue.Item, err error) {
+	if len(s.Rules) == 0 && s.History.Entries == nil {
+		return nil, nil
+	}
+	err = WithCache(ctx, s.server, func(scanner *install.Scanner) error {
+		scan, err := s.ScanAll(ctx, scanner)
+		if err != nil {
+			return err
+		}
+		untracked, err := s.untrackedDifferences(ctx, scanner)
+		versions = append(scan.Changes(nil).Versions, untracked...)
+		return err
+	})
+	return versions, err
+}
+
+func (s *Set) untrackedDifferences(ctx context.Context, scanner *install.Scanner) (versions []queue.Item, err error) {
+	last := baseline.NewState()
+	for _, entry := range s.History.Entries {
+		if entry.IsOneOff && entry.Targets.Scope == queue.ScopeMembers && !entry.IsWithdrawn(baseline.End) {
+			last.Apply(entry)
+		}
+	}
+	for path, row := range last.Files {
+		if row.Kind.IsDir() || s.Rules.Tracks(path) {
+			continue
+		}
+		found, err := scanner.Look(ctx, path, row.Kind == queue.ItemFile)
+		if err != nil {
+			return nil, err
+		}
+		if !row.HasContentOf(&found.Item) {
+			versions = append(versions, found.Item)
+		}
+	}
+	return versions, nil
+}
+
+// WatchRun looks at the tracked files before a command of iwx-queue run. The function that it returns notes what the
+// command has changed, which the nodes may then have too.
+func WatchRun(ctx context.Context, server *local.Server) (record func() error, err error) {
+	set, err := Load(ctx, server)
 	if err != nil {
 		return nil, err
 	}
-	edits, err := set.edits(ctx)
+	differing, err := set.differences(ctx)
 	if err != nil {
 		return nil, err
 	}
-	w := &Watch{set: set, sound: map[string]bool{}}
-	if w.before, err = set.fingerprints(ctx); err != nil {
-		return nil, err
-	}
-	for path, fingerprint := range w.before {
-		w.sound[path] = edits[path].Fingerprint == fingerprint
-	}
-	return w, nil
+	before := lists.ByKey(differing, func(version queue.Item) string { return version.Path })
+	return func() error {
+		after, err := set.differences(ctx)
+		changed := lists.Filter(after, func(version queue.Item) bool { return !new(before[version.Path]).Matches(&version) })
+		if err != nil || changed == nil {
+			return err
+		}
+		return set.ChangeNotes(ctx, func(notes *Notes) {
+			for _, version := range changed {
+				if earlier, differed := before[version.Path]; differed && notes.CauseOf(&earlier) == Inherited {
+					notes.Add(Inherited, version)
+				} else {
+					notes.Add(AfterRun, version)
+				}
+			}
+		})
+	}, nil
 }
 
-// Record looks at the files again, and stores those that the command has changed. seq is its entry. A file that was out
-// of date before stays so.
-func (w *Watch) Record(ctx context.Context, seq uint64) error {
-	after, err := w.set.fingerprints(ctx)
+// Review is Set.Review for a manager whose restore or takeover has just ended.
+func Review(ctx context.Context, server *local.Server) error {
+	set, err := Load(ctx, server)
+	if err != nil || set.History.Entries == nil {
+		return err
+	}
+	_, err = set.Review(ctx)
+	return err
+}
+
+// Review looks at the manager's files once in each epoch, and reports whether that is done. After a restore or a takeover,
+// those that differ may be out of date, or this server's own, so they are no edits. It waits until the manager has
+// recovered and caught up. Repeating it is safe.
+func (s *Set) Review(ctx context.Context) (isDone bool, err error) {
+	epoch, err := s.server.Store.Epoch(ctx)
+	if err != nil || s.Notes.Epoch == epoch {
+		return err == nil, err
+	}
+	if s.server.Store.MayAppend(ctx) != nil {
+		return false, nil
+	}
+	overdue, err := s.server.Store.Overdue(ctx)
+	if err != nil || len(overdue) > 0 {
+		return false, err
+	}
+	var differing []queue.Item
+	if epoch > 1 && s.History.Entries != nil {
+		if differing, err = s.differences(ctx); err != nil {
+			return false, err
+		}
+		if err := s.refillAll(ctx); err != nil {
+			return false, err
+		}
+	}
+	return true, s.ChangeNotes(ctx, func(notes *Notes) {
+		if notes.Epoch == epoch {
+			return // Another process has been faster, and later changes are edits.
+		}
+		notes.Epoch = epoch
+		notes.inherit(differing)
+	})
+}
+
+// inherit notes that some versions are no edits, except for those that are generated.
+func (n *Notes) inherit(versions []queue.Item) {
+	for _, version := range versions {
+		if n.CauseOf(&version) != Generated {
+			n.Add(Inherited, version)
+		}
+	}
+}
+
+// keepCopies replaces the copies with those of the inherited files among some paths.
+func (n *Notes) keepCopies(here install.Node, paths host.PathSet) {
+	for path, note := range n.Files {
+		note.HasCopy, note.Copy = false, nil
+		if paths[path] && note.Cause == Inherited && note.Version.Kind == queue.ItemFile {
+			content, err := here.ReadFile(path)
+			note.HasCopy, note.Copy = err == nil, content
+		}
+		n.Files[path] = note
+	}
+}
+
+// ProtectOwnPushes prepares a manager for running earlier entries late, in a catch-up or as a node. Those must neither
+// bring back older files than it has pushed itself, nor cost it the edits that it has not pushed.
+func ProtectOwnPushes(ctx context.Context, server *local.Server) error {
+	set, err := Load(ctx, server)
 	if err != nil {
 		return err
 	}
-	changed := map[string]string{}
-	for path, fingerprint := range after {
-		before, differed := w.before[path]
-		if !differed || w.sound[path] && before != fingerprint {
-			changed[path] = fingerprint
-		}
+	terms, err := server.Store.Terms(ctx)
+	if err != nil {
+		return err
 	}
-	if len(changed) == 0 {
+	own := lists.Filter(set.History.Entries, func(entry *baseline.Entry) bool {
+		return entry.Kind == queue.RevisionPush && !entry.IsOneOff && entry.Epoch >= terms[len(terms)-1].Epoch
+	})
+	if own == nil {
 		return nil
 	}
-	return w.set.server.Store.RecordBaselineEdits(ctx, seq, changed)
-}
-
-// WatchPush returns a watch for the check and the reload of a push that has just read its files. Such commands often
-// generate files next to them, as postmap(1) does. The items of the push are versions.
-func WatchPush(server *local.Server, key queue.DigestKey, push *queue.Push) *Watch {
-	set := &Set{Files: baseline.Files{}, server: server, key: key, origins: map[string]uint64{}}
-	set.prepend(state.TrackedPush{Seq: math.MaxInt64, Push: push})
-	return &Watch{set: set}
-}
-
-// fingerprints describes the manager's files that differ from their tracked version, by path.
-func (s *Set) fingerprints(ctx context.Context) (map[string]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookLimit)
-	defer cancel()
-	own, err := AskManager(ctx, s.server, s.key, s.ownQuestion())
+	differing, err := set.differences(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return input.Wait(ctx, func() (map[string]string, error) {
-		fingerprints, recipes := map[string]string{}, s.Recipes()
-		for _, path := range s.differingPaths(own) {
-			if s.differsOnManager(own, path, recipes) {
-				fingerprints[path] = install.Node{Paths: s.server.Paths}.Fingerprint(path)
-			}
-		}
-		return fingerprints, nil
+	isOwn := baseline.Touched(own...)
+	differing = lists.Filter(differing, func(version queue.Item) bool { return isOwn(version.Path) })
+	err = set.ChangeNotes(ctx, func(notes *Notes) {
+		notes.inherit(differing)
+		notes.keepCopies(install.Node{Paths: server.Paths}, host.NewPathSet(pathsOf(differing)))
 	})
-}
-
-// edits returns the edits that a new node repeats: those that no push has overwritten since, and whose entries have not
-// been cancelled.
-func (s *Set) edits(ctx context.Context) (map[string]state.BaselineEdit, error) {
-	edits, err := s.server.Store.BaselineEdits(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	for path, edit := range edits {
-		if origin := s.OriginOf(path); origin == 0 || origin > edit.Seq {
-			delete(edits, path)
-		}
-	}
-	return edits, nil
-}
-
-// withoutEdits drops the differences that entries of the baseline have made, and marks those that they may have made.
-func (s *Set) withoutEdits(ctx context.Context, differences []Difference) ([]Difference, error) {
-	if differences == nil {
-		return nil, nil
-	}
-	edits, err := s.edits(ctx)
+	place, err := PlaceOf(ctx, server)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	commands, err := s.nodeCommands(ctx)
-	if err != nil {
-		return nil, err
-	}
-	var kept []Difference
-	for _, difference := range differences {
-		name := difference.Path
-		edit, isEdited := edits[name]
-		if isEdited && edit.Fingerprint == (install.Node{Paths: s.server.Paths}).Fingerprint(name) {
-			continue
-		}
-		// A command that is only for the nodes leaves no trace here, so its mention of the file has to do.
-		names := func(command baselineCommand) bool {
-			return command.seq > s.OriginOf(name) && strings.Contains(command.line, name)
-		}
-		if !difference.OnManager && slices.ContainsFunc(commands, names) {
-			continue
-		}
-		if isEdited {
-			difference.Editor = edit.Seq
-			if difference.IsInherited, err = s.isInherited(ctx, name, edit.Seq); err != nil {
-				return nil, err
-			}
-		}
-		kept = append(kept, difference)
-	}
-	return kept, nil
+	place.Through = own[len(own)-1].OpID
+	return install.Node{Paths: server.Paths}.SetMark(place)
 }
 
-// baselineCommand is a command that new nodes run.
-type baselineCommand struct {
-	seq  uint64
-	line string
-}
-
-// nodeCommands returns the administrator's commands in the baseline that have not run on the manager.
-func (s *Set) nodeCommands(ctx context.Context) (commands []baselineCommand, err error) {
-	ranHere, err := s.server.Store.RanOnManager(ctx)
-	if err != nil {
-		return nil, err
-	}
-	err = s.server.Store.Entries(ctx, state.EntryFilter{Baseline: true, NoPushes: true}, func(r *queue.Record) error {
-		command, err := queue.DecodeCommand(r.Body)
-		if err == nil && cluster.OriginOf(command, ranHere[r.Seq]) == cluster.ForNodes {
-			commands = append(commands, baselineCommand{r.Seq, strings.Join(command.Argv, " ")})
+// PlaceOf returns how far this server's tracked files have come.
+func PlaceOf(ctx context.Context, server *local.Server) (install.Mark, error) {
+	start := server.Identity.Start
+	if server.IsManager() {
+		backlog, err := server.Store.Backlog(ctx)
+		if err != nil {
+			return install.Mark{}, err
 		}
-		return nil
-	})
-	return commands, err
-}
-
-// isInherited returns Difference.IsInherited for a file that entry seq has changed.
-func (s *Set) isInherited(ctx context.Context, name string, seq uint64) (bool, error) {
-	since, tookOver, err := s.server.Store.TermStart(ctx)
-	if err != nil || seq > since {
-		return false, err
+		start = backlog.Start
 	}
-	info, err := os.Lstat(filepath.Join(s.server.Root, name))
-	return err != nil || wait.Between(info.ModTime(), tookOver, s.server.Now()) > 0, nil
+	return install.Node{Paths: server.Paths}.Mark(server.Identity.NodeID, start)
 }

@@ -1,185 +1,135 @@
 package tracked
 
 import (
-	"bytes"
 	"context"
-	"encoding/gob"
-	"errors"
-	"io"
 	"io/fs"
-	"maps"
-	"os"
 	"path/filepath"
-	"syscall"
+	"strings"
+	"time"
 
-	"iwx/lib/cluster"
-	"iwx/lib/cluster/channel"
-	"iwx/lib/local"
+	"golang.org/x/sys/unix"
+
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
 	"iwx/lib/queue/install"
-	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
-	"iwx/lib/sys/input"
-	"iwx/lib/sys/panics"
 )
 
-// Service is the name under which a node answers a Question in its channel. Both the question and the answer are in gob,
-// which unlike JSON keeps file names that are not UTF-8.
-const Service = "versions"
+// survey compares a server's files with a state. Unlike a Scan, it looks at the tracked paths one by one, and follows the
+// links that a push writes through.
+type survey struct {
+	*baseline.State
+	set     *Set
+	scanner *install.Scanner
 
-// maxAnswer limits what the manager reads from a node. It leaves room for the largest file.
-const maxAnswer = 2 * install.MaxEntry
+	// If these are set, it only looks at what has changed below some paths from a time on.
+	paths host.PathSet
+	since time.Time
 
-// Question asks a server what it has at some paths.
-type Question struct {
-	Items    []queue.Item // only their paths and kinds count; see install.Node.Versions
-	Packaged bool         // also find out which files are as their packages have installed them
-	Read     string       // also send the content of this file
+	differing []queue.Item
+	watched   []string // the directories and links at which something may change
 }
 
-// Answer is what a server has.
-type Answer struct {
-	Files    baseline.Files  // the versions of the paths that exist
-	Packaged map[string]bool // by path
-	Content  []byte
-	Error    string // why the server could not tell
-
-	hasArrived bool // the server has answered, if only with an Error
-}
-
-// Serve returns a node's side of the service.
-func Serve(paths host.Paths) channel.Service {
-	return func(ctx context.Context, in io.Reader, out io.Writer) error {
-		var question Question
-		if err := gob.NewDecoder(in).Decode(&question); err != nil {
+func (s *survey) run(ctx context.Context) error {
+	var dirs []string
+	for path, row := range s.Files {
+		if row.Kind == queue.ItemParent || s.paths != nil && !s.paths.Covers(path) || s.Spares(path, s.set.server.Identity.NodeID) {
+			continue
+		}
+		found, err := s.compare(ctx, row.Item)
+		if err != nil {
 			return err
 		}
-		answer, err := look(ctx, paths, question)
-		if err != nil {
-			answer = Answer{Error: fault.Message(err)}
+		// A node's own files only count as drift in a mirrored directory.
+		isOpen := s.since.IsZero() && s.Rules.Mirrors(path) || !s.since.IsZero() && !found.Written.Before(s.since)
+		if row.Kind == queue.ItemDir && found.Kind == queue.ItemDir && isOpen {
+			dirs = append(dirs, path)
 		}
-		return gob.NewEncoder(out).Encode(answer)
 	}
-}
-
-// look reads this server's files. It gives up when ctx ends, since they may be on a file system that hangs.
-func look(ctx context.Context, paths host.Paths, question Question) (Answer, error) {
-	return input.Wait(ctx, func() (answer Answer, err error) {
-		here := install.Node{Paths: paths}
-		answer.Files, err = here.Versions(ctx, question.Items)
-		if err != nil {
-			return answer, err
-		}
-		if question.Packaged {
-			answer.Packaged = here.Packaged(ctx, answer.Files)
-		}
-		if question.Read != "" {
-			answer.Content, err = here.ReadFile(question.Read)
-		}
-		return answer, err
-	})
-}
-
-// AskManager returns the versions that this server has at the paths of the items.
-func AskManager(ctx context.Context, server *local.Server, key queue.DigestKey, items []queue.Item) (baseline.Files, error) {
-	answer, err := look(ctx, server.Paths, Question{Items: items})
-	answer.applyKey(key)
-	return answer.Files, err
-}
-
-// AskNodes returns an answer for each node. Those that do not arrive before ctx ends have an Error.
-func AskNodes(ctx context.Context, server *local.Server, key queue.DigestKey, nodes []cluster.Node, question Question) []Answer {
-	items := make([]queue.Item, len(question.Items))
-	for i, item := range question.Items {
-		items[i] = queue.Item{Kind: item.Kind, Path: item.Path}
-	}
-	question.Items = items
-	var encoded bytes.Buffer
-	encodeErr := gob.NewEncoder(&encoded).Encode(question)
-
-	answers := make([]Answer, len(nodes))
-	panics.Each(len(nodes), len(nodes), func(i int) error {
-		answers[i].Error = "it has not answered"
-		answer, err := ask(ctx, server, &nodes[i], encoded.Bytes())
-		if err = errors.Join(encodeErr, err); err != nil {
-			answers[i].Error = fault.Message(err)
-			return nil
-		}
-		answer.applyKey(key)
-		answer.hasArrived = true
-		answers[i] = answer
-		return nil
-	})
-	return answers
-}
-
-func ask(ctx context.Context, server *local.Server, node *cluster.Node, question []byte) (answer Answer, err error) {
-	conn, err := channel.Dial(ctx, server.Run, node, Service)
+	extras, err := install.Node{Paths: s.set.server.Paths}.Extras(dirs, s.isAccountedFor)
 	if err != nil {
-		return answer, err
+		return err
 	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	if _, err := conn.Write(question); err != nil {
-		return answer, errors.New("it has not answered")
-	}
-	if err := gob.NewDecoder(io.LimitReader(conn, maxAnswer)).Decode(&answer); err != nil {
-		return answer, errors.New("it has not answered")
-	}
-	// A node's paths end up in the status, and no real file has a longer one.
-	maps.DeleteFunc(answer.Files, func(name string, _ queue.Item) bool { return len(name) >= syscall.PathMax })
-	return answer, nil
-}
-
-// applyKey replaces the SHA-256 of each file with its keyed digest.
-func (a *Answer) applyKey(key queue.DigestKey) {
-	for name, item := range a.Files {
-		if item.Kind == queue.ItemFile {
-			item.Content = key.OfSum(item.Content)
-			a.Files[name] = item
+	for _, path := range extras {
+		if err := s.addExtra(ctx, path); err != nil {
+			return err
 		}
 	}
+	queue.SortItems(s.differing)
+	return nil
 }
 
-// HasContent reports whether the files have a version's type and content at its path. A version that deletes the path
-// matches if they have nothing there.
-func HasContent(files baseline.Files, version queue.Item) bool {
-	found, exists := files[version.Path]
-	switch {
-	case version.Kind == queue.ItemGone:
-		return !exists || found.Kind == queue.ItemGone
-	case version.Kind.IsDir():
-		return found.Kind.IsDir()
+// compare notes a path if the server has another version there.
+func (s *survey) compare(ctx context.Context, wanted *queue.Item) (install.Found, error) {
+	found, info, err := s.scanner.Stat(ctx, wanted.Path, false)
+	if found.Kind == queue.ItemDir || found.Kind == queue.ItemLink {
+		s.watched = append(s.watched, wanted.Path)
 	}
-	return found.Kind == version.Kind && bytes.Equal(found.Content, version.Content)
+	if err == nil && found.Kind == queue.ItemLink && (wanted.Kind == queue.ItemFile || wanted.Kind == queue.ItemDir) {
+		found, info, err = s.scanner.Stat(ctx, wanted.Path, true)
+	}
+	if err != nil || found.Changed.Before(s.since) {
+		return found, err
+	}
+	if err := s.scanner.Digest(&found, info); err != nil || found.IsManaged || wanted.Matches(&found.Item) {
+		return found, err
+	}
+	// A rule's mode and owner were never meant for the manager's own file.
+	hasContent := wanted.HasContentOf(&found.Item)
+	if rule := s.Rules.Owner(wanted.Path); hasContent && s.set.Notes.Epoch != 0 && rule.Mode+rule.Owner != "" {
+		return found, nil
+	}
+	if hasContent || !found.Written.Before(s.since) {
+		s.differing = append(s.differing, found.Item)
+	}
+	return found, nil
 }
 
-// HasVersion is like HasContent, but also compares the mode and the owner. A server that does not know an owner's name
-// uses the ID, so either may match.
-func HasVersion(files baseline.Files, version queue.Item) bool {
-	if !HasContent(files, version) {
-		return false
-	}
-	if version.Kind == queue.ItemGone || version.Kind == queue.ItemLink || version.Kind == queue.ItemParent {
-		return true
-	}
-	found := files[version.Path]
-	hasOwner := found.Owner == version.Owner || found.UID == version.UID
-	hasGroup := found.Group == version.Group || found.GID == version.GID
-	return found.Mode == version.Mode && hasOwner && hasGroup
+func (s *survey) isAccountedFor(path string) bool {
+	_, hasRow := s.Files[path]
+	return hasRow || s.Rules[path].Off || s.Excepts(path, s.set.server.Identity.NodeID) || IsScratchFile(path)
 }
 
-// VersionAt returns the version that the files have at a path, which is one of the kind ItemGone if they have none.
-func VersionAt(files baseline.Files, name string) queue.Item {
-	if item, exists := files[name]; exists {
-		return item
-	}
-	return queue.Item{Kind: queue.ItemGone, Path: name}
+// addExtra notes a file that only this server has, or a directory with all that is in it.
+func (s *survey) addExtra(ctx context.Context, path string) error {
+	root := s.scanner.Root
+	return filepath.WalkDir(root+path, func(file string, _ fs.DirEntry, err error) error {
+		if err != nil {
+			return nil // It has just gone.
+		}
+		found, err := s.scanner.Look(ctx, strings.TrimPrefix(file, root), false)
+		if err == nil && found.Kind != queue.ItemGone && !found.Written.Before(s.since) {
+			s.differing = append(s.differing, found.Item)
+		}
+		return err
+	})
 }
 
-// isMissing reports whether this server has nothing at a path.
-func isMissing(server *local.Server, name string) bool {
-	_, err := os.Lstat(filepath.Join(server.Root, name))
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+// FileTime returns a time that is not later than the stamps of files that change from now on.
+func FileTime() time.Time {
+	var now unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_REALTIME_COARSE, &now) // Linux has had this clock since 2.6.32.
+	return time.Unix(now.Unix())
+}
+
+// FindGenerated returns the files of some rules that have come to differ from a state since the commands of those rules began.
+func (s *Set) FindGenerated(ctx context.Context, scanner *install.Scanner, state *baseline.State, rules []queue.Rule,
+	began time.Time,
+) ([]queue.Item, error) {
+	look := &survey{State: state, set: s, scanner: scanner, paths: host.PathSet{}, since: began}
+	for _, rule := range rules {
+		if !rule.HasCommands() {
+			continue
+		}
+		// The command of a single file often writes another one beside it.
+		look.paths[rule.Path] = true
+		if dir := queue.Parent(rule.Path); state.Version(rule.Path).Kind == queue.ItemFile && state.Has(dir) {
+			look.paths[dir] = true
+		}
+	}
+	if len(look.paths) == 0 {
+		return nil, nil
+	}
+	err := look.run(ctx)
+	return look.differing, err
 }

@@ -1,90 +1,156 @@
-// Package tracked knows the files that every server should have: those that were pushed to all nodes, and are thus in the
-// baseline.
-//
-// A command, a push to some nodes, an undo or an editor can all change such a file behind the baseline's back. Instead of
-// following each of those, the package compares the tracked versions with the files on the manager and the nodes. It
-// changes no file; iwx-queue push --all does that.
-//
-// A version is a queue.Item that has the keyed digest of a file in place of its content, so secrets and other files are
-// compared in the same way.
+// Package tracked compares a server's files with those that every server should have. The manager's differences are
+// edits, which a push sends, and a node's are drift. The package changes no tracked file.
 package tracked
 
 import (
-	"cmp"
 	"context"
+	"os"
 	"path"
+	"path/filepath"
 	"slices"
 
+	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/queue/baseline"
 	"iwx/lib/queue/install"
-	"iwx/lib/state"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
-// Set is what the tracked pushes leave on a new node.
+// Set is the tracked files as one server knows them.
 type Set struct {
-	Files  baseline.Files      // their versions
-	Pushes []state.TrackedPush // newest first, with versions in place of their files
+	*baseline.State // at the end of the history
+	History         *baseline.History
+	Head            queue.Position // of the log, before the history was read
+	Notes           *Notes
 
-	server  *local.Server
-	key     queue.DigestKey
-	origins map[string]uint64 // the last push of each path
+	server *local.Server
 }
 
-// Load reads the tracked pushes on the manager. Unless paths is nil, it only reads those that touch one of them.
-func Load(ctx context.Context, server *local.Server, paths []string) (*Set, error) {
-	set := &Set{Files: baseline.Files{}, server: server, origins: map[string]uint64{}}
-	err := server.Store.Tracked(ctx, paths, func(push state.TrackedPush) (err error) {
-		if set.key == nil {
-			if set.key, err = Key(server); err != nil {
-				return err
-			}
-		}
-		push.Push.Items = VersionsOf(set.key, push.Push.Items)
-		set.prepend(push)
-		return nil
-	})
-	return set, err
+// Load reads the tracked files from this server's log.
+func Load(ctx context.Context, server *local.Server) (*Set, error) {
+	head, err := server.Store.Head(ctx)
+	if err != nil {
+		return nil, err
+	}
+	history, err := server.Store.Revisions(ctx)
+	if err != nil {
+		return nil, err
+	}
+	notes, err := readNotes(server)
+	if err != nil {
+		return nil, err
+	}
+	return &Set{State: history.State(baseline.End, nil), History: history, Head: head, Notes: notes, server: server}, nil
 }
 
-// prepend adds a push that came before those that the set has.
-func (s *Set) prepend(push state.TrackedPush) {
-	s.Pushes = append(s.Pushes, push)
-	s.Files.Prepend(push.Push.Items)
-	for _, item := range push.Push.Items {
-		result, isInEffect := s.Files[item.Path]
-		if isInEffect && result.Kind != queue.ItemParent && s.origins[item.Path] == 0 {
-			s.origins[item.Path] = push.Seq
+// Propose changes the set as if a revision for this server were the last entry, and returns that entry.
+func (s *Set) Propose(revision *queue.Revision) *baseline.Entry {
+	entry := &baseline.Entry{OpID: queue.OpID{Epoch: baseline.End, Seq: baseline.End}, Revision: revision, Targets: queue.Members()}
+	s.History.Add(entry)
+	s.History.MarkUndone()
+	if revision.Kind == queue.RevisionUndo {
+		s.State = s.History.State(baseline.End, nil)
+	} else if !revision.IsOneOff {
+		s.Apply(entry)
+	}
+	return entry
+}
+
+// Open is Load for a manager that is about to queue a revision. It fails while a member is too old for that, and adopts the
+// pushes of earlier releases first.
+func Open(ctx context.Context, server *local.Server) (*Set, error) {
+	older, err := olderNodes(ctx, server)
+	if err != nil {
+		return nil, err
+	}
+	if older != nil {
+		err := fault.New(fault.Failed, "nothing can be pushed until iwx is upgraded on %s", human.JoinAtMost(older, maxNamed))
+		return nil, fault.Hint(err, upgradeHint)
+	}
+	set, err := Load(ctx, server)
+	if err != nil || !set.History.NeedsAdoption {
+		return set, err
+	}
+	if err := set.adopt(ctx); err != nil {
+		return nil, fault.Errorf("cannot adopt the earlier pushes: %w", err)
+	}
+	return Load(ctx, server)
+}
+
+const upgradeHint = "upgrade iwx on every node, and start iwx-queued there; see iwx-upgrade(7)\n" +
+	"remove a node that is gone for good: iwx-node delete --force NAME"
+
+// olderNodes returns the names of the members that cannot run a revision.
+func olderNodes(ctx context.Context, server *local.Server) ([]string, error) {
+	members, err := server.Store.Statuses(ctx)
+	var names []string
+	for _, member := range members {
+		if member.Protocol < cluster.ProtocolRevisions {
+			names = append(names, member.Name)
 		}
 	}
+	return names, err
 }
 
-// OriginOf returns the number of the last push of a path, or else that of its directory, or 0.
-func (s *Set) OriginOf(name string) uint64 { return cmp.Or(s.origins[name], s.origins[path.Dir(name)]) }
-
-// Has reports whether new nodes get something at a path.
-func (s *Set) Has(name string) bool {
-	item, found := s.Files[name]
-	return found && item.Kind != queue.ItemGone
-}
-
-// LeavesOut reports whether push --all passes over something in a tracked directory: a file that iwx manages, or a new one
-// that belongs to this server or to a running program.
-func (s *Set) LeavesOut(name string) bool {
-	here := install.Node{Paths: s.server.Paths}
-	if s.Has(name) {
-		return here.IsManaged(name)
+// ManagerKey returns the manager's key for digests.
+func ManagerKey(server *local.Server) (queue.DigestKey, error) {
+	logKey, err := pki.Store{Dir: server.PKI}.LogKey()
+	if err != nil {
+		return nil, err
 	}
-	return isScratchFile(name) || here.IsOwn(name)
+	return queue.NewDigestKey(logKey.Seed()), nil
 }
 
-// isScratchFile reports whether a path has the name of a swap file or a backup of vim, nano or Emacs, or of the lock
-// that certbot holds while its hooks run.
-func isScratchFile(name string) bool {
-	return slices.ContainsFunc([]string{".*.sw[a-p]", "*~", ".#*", "#*#", ".certbot.lock"}, func(pattern string) bool {
+// savedKey is a node's copy of the key, which is kept apart from the log.
+type savedKey struct {
+	Cluster string
+	Key     queue.DigestKey
+}
+
+// Key returns the key for digests on any server. A node fetches it once.
+func Key(ctx context.Context, server *local.Server) (queue.DigestKey, error) {
+	if server.IsManager() {
+		return ManagerKey(server)
+	}
+	file, saved := filepath.Join(server.Replaced, "key"), savedKey{}
+	if install.ReadGob(file, &saved) == nil && saved.Cluster == server.Identity.ClusterID {
+		return saved.Key, nil
+	}
+	var secrets local.Secrets
+	if err := secrets.FetchContents(ctx, server, nil); err != nil {
+		return nil, err
+	}
+	return secrets.Key, install.WriteGob(file, savedKey{server.Identity.ClusterID, secrets.Key})
+}
+
+// NewScanner returns a scanner of this server's files.
+func NewScanner(ctx context.Context, server *local.Server) (*install.Scanner, error) {
+	key, err := Key(ctx, server)
+	return install.NewScanner(server.Root, key), err
+}
+
+// WithCache calls use with a scanner that knows what the earlier ones of the manager's tools have read.
+func WithCache(ctx context.Context, server *local.Server, use func(*install.Scanner) error) error {
+	scanner, err := NewScanner(ctx, server)
+	if err != nil {
+		return err
+	}
+	cache := filepath.Join(server.Replaced, "digests")
+	scanner.Load(cache)
+	err = use(scanner)
+	_ = scanner.Save(cache) // Without it, the next scan only takes longer.
+	return err
+}
+
+// IsScratchFile reports whether a path has the name of a swap file or a backup of vim, nano or Emacs, of the lock that
+// certbot holds while its hooks run, or of the directory that a new file system has.
+func IsScratchFile(name string) bool {
+	return slices.ContainsFunc([]string{".*.sw[a-p]", "*~", ".#*", "#*#", ".certbot.lock", "lost+found"}, func(pattern string) bool {
 		matches, _ := path.Match(pattern, path.Base(name)) // The patterns are valid.
 		return matches
 	})
@@ -95,42 +161,53 @@ func IsTemporary(name string) bool {
 	return host.NewPathSet([]string{"/tmp", "/var/tmp", "/run", "/dev/shm"}).Covers(name)
 }
 
-// Key returns the manager's key for digests.
-func Key(server *local.Server) (queue.DigestKey, error) {
-	logKey, err := pki.Store{Dir: server.PKI}.LogKey()
-	if err != nil {
-		return nil, err
-	}
-	return queue.NewDigestKey(logKey.Seed()), nil
+// maxNamed limits the files that a message names.
+const maxNamed = 10
+
+// QuoteAll returns some paths for a message, and leaves some out if there are many.
+func QuoteAll(paths []string) string {
+	return human.JoinAtMost(lists.Map(paths, queue.Quote), maxNamed)
 }
 
-// VersionsOf returns the versions of the items of an entry.
-func VersionsOf(key queue.DigestKey, items []queue.Item) []queue.Item {
-	versions := slices.Clone(items)
-	for i, item := range versions {
-		if item.Kind == queue.ItemFile && !item.Secret {
-			versions[i].Content = key.Of(item.Content)
-		}
+// Arguments returns the first of some paths for the command in a hint: as many as fit into a few lines. No directory
+// stands in for them, since such a command would overwrite more than the message has named.
+func Arguments(paths []string) string {
+	const longest = 160
+	count := 1
+	for count < len(paths) && len(queue.Join(paths[:count+1])) <= longest {
+		count++
 	}
-	return versions
+	return queue.Join(paths[:min(count, len(paths))])
 }
 
-// EarlierPaths returns the paths that all present nodes have got from a push, but that new nodes will not get.
-func EarlierPaths(ctx context.Context, server *local.Server) ([]string, error) {
-	paths, err := server.Store.UntrackedPaths(ctx)
-	if err != nil || paths == nil {
-		return nil, err
+// OverwriteCommand returns the command that decides for the manager's version of some paths.
+func OverwriteCommand(rules queue.Rules, isOnManager func(string) bool, paths []string) string {
+	flags := "--overwrite "
+	if slices.ContainsFunc(paths, func(path string) bool { return !isOnManager(path) && !rules.Mirrors(path) }) {
+		flags += "--delete "
 	}
-	set, err := Load(ctx, server, paths)
-	if err != nil {
-		return nil, err
-	}
-	covered := host.PathSet{}
-	for _, push := range set.Pushes {
-		for _, name := range push.Push.NamedPaths() {
-			covered[name] = true
+	return "iwx-queue push " + flags + Arguments(Outermost(paths))
+}
+
+// Outermost returns the paths without those that are below another one, in order.
+func Outermost(paths []string) []string {
+	all := host.NewPathSet(paths)
+	return lists.Filter(lists.Unique(paths), func(name string) bool { return !all.Covers(queue.Parent(name)) })
+}
+
+// UntrackedPaths returns the paths that all present nodes have got from a push, but that new nodes will not get.
+func (s *Set) UntrackedPaths() []string {
+	var paths []string
+	for _, entry := range s.History.Entries {
+		if !entry.IsOneOff || entry.Kind != queue.RevisionPush || entry.Targets.Scope != queue.ScopeMembers || entry.IsWithdrawn(baseline.End) {
+			continue
+		}
+		for _, rule := range entry.Rules {
+			_, err := os.Lstat(filepath.Join(s.server.Root, rule.Path))
+			if err == nil && !s.Rules.Tracks(rule.Path) && !IsTemporary(rule.Path) {
+				paths = append(paths, rule.Path)
+			}
 		}
 	}
-	isNotNeeded := func(name string) bool { return covered.Covers(name) || IsTemporary(name) || isMissing(server, name) }
-	return slices.DeleteFunc(paths, isNotNeeded), nil
+	return Outermost(paths)
 }
