@@ -100,10 +100,10 @@ func TestVerbsThatWaitTakeWaitTimeout(t *testing.T) {
 }
 
 func TestOnlyVerbsThatReadSkipTheJournal(t *testing.T) {
-	const reading = "list show status get log history diff top traffic check preflight probe wait bans queue failures records"
+	const reading = "list show status get log history diff top traffic check preflight probe wait bans queue failures records tracked"
 	others := []string{
 		"iwx-dns export", "iwx-lb export", // They print no customer's data.
-		"iwx-site apply", "iwx-queue install", "iwx-queue unpack", "iwx-node alert failed", // Only iwx runs them.
+		"iwx-site apply", "iwx-queue install", "iwx-queue sync", "iwx-queue unpack", "iwx-node alert failed", // Only iwx runs them.
 		"iwx-node users apply", "iwx-node users is-done", // Likewise.
 	}
 	eachVerb(t, func(_ string, verb *kong.Node) {

@@ -18,7 +18,8 @@ import (
 const clusterTables = `acme_account adopted_zone alert attempt backup balancing ban contact data_key drain epoch failover
 	fence former_manager former_uid held identity intent journal log mail_lost mail_revision
 	mail_smart_host node op policy profile profile_item reload reused_user roll settings silence site_uid snapshot standby
-	backlog baseline_edit file_content push ran_on_manager secret_path term shared_user user_progress user_sharing
+	pending_secret push pushed
+	backlog baseline_edit file_content push_entry ran_on_manager secret_path term shared_user user_progress user_sharing
 	tail takeover token traffic_server transfer_key turn undo verdict verification vip void withdrawn
 	cluster_address zone_upgrade zones_revision
 	final_push log_piece piece`

@@ -1,7 +1,5 @@
 -- The tracked files follow from the revisions in the log, so one index of all pushes replaces the two of their paths. The
 -- old tables stay, since processes of the earlier version read them until the upgrade is over.
-DELETE FROM pushed;
-DELETE FROM push;
 CREATE TABLE push_entry (
     seq INTEGER PRIMARY KEY,
     kind TEXT NOT NULL,

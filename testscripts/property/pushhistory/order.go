@@ -206,16 +206,13 @@ func (h *orderHistory) catchUp() {
 	}
 	// A push has to be skipped if the backup lacks its content, and a command has since changed the file on every node.
 	for h.queue(args...) != nil {
-		lost := lostEntry.FindStringSubmatch(h.ReadFile("stderr"))
+		lost := regexp.MustCompile(`entry (\d+) failed .* no server has the pushed version`).FindStringSubmatch(h.ReadFile("stderr"))
 		if lost == nil {
 			h.Fatalf("seed %d: the catch-up has failed", h.seed)
 		}
 		args = []string{"catch-up", "--skip", lost[1]}
 	}
 }
-
-// lostEntry finds the number of such a push.
-var lostEntry = regexp.MustCompile(`entry (\d+) failed .* no server has the pushed version`)
 
 // repairManager copies the files from the oldest node, after which the manager must be able to push them again.
 func (h *orderHistory) repairManager() {
