@@ -140,7 +140,8 @@ func downgrade() {
 			DROP TRIGGER log_deleted; DROP TABLE log_piece; DROP TABLE piece; DROP TABLE final_push;
 			DROP TABLE mail_grant; DROP TABLE reused_user; DROP TRIGGER site_stopped_mail;
 			DROP TABLE zone_upgrade; DROP TABLE cluster_address; ALTER TABLE vip DROP COLUMN publish;
-			DROP TRIGGER push_deleted; DROP TABLE baseline_edit; DROP TABLE push; DROP TABLE secret_path; DROP TABLE file_content;
+			DROP TABLE pushed; DROP TABLE baseline_edit; DROP TABLE push; DROP TABLE secret_path; DROP TABLE pending_secret;
+			DROP TRIGGER push_deleted; DROP TABLE push_entry; DROP TABLE file_content;
 			DROP TABLE user_sharing; DROP TABLE shared_user; DROP TABLE user_progress; DROP INDEX log_users;
 			DROP TABLE term; DROP TABLE backlog; DROP TABLE ran_on_manager; DELETE FROM node WHERE membership = 'manager';
 			ALTER TABLE node DROP COLUMN rejoined; ALTER TABLE node DROP COLUMN resume; PRAGMA user_version = 29`)
