@@ -81,8 +81,9 @@ func Run(c *cli.Context, command *queue.Command, dir string, stdout, stderr io.W
 		}
 		return 0, fault.New(code, "nothing was queued: %s cannot be run here: %w", queue.Quote(command.Argv[0]), err)
 	}
-	ended := make(chan struct{})
+	ended, stopped := make(chan struct{}), make(chan struct{})
 	go func() {
+		defer close(stopped)
 		for {
 			select {
 			case s := <-forward:
@@ -98,6 +99,7 @@ func Run(c *cli.Context, command *queue.Command, dir string, stdout, stderr io.W
 	started(cmd.Process.Pid)
 	err = cmd.Wait()
 	close(ended)
+	<-stopped // A late reap would take the caller's next child for an orphan.
 	return exitStatus(cmd.ProcessState, err)
 }
 
