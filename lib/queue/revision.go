@@ -13,6 +13,7 @@ const (
 	RevisionPush     RevisionKind = "push"
 	RevisionUndo     RevisionKind = "undo"
 	RevisionUntrack  RevisionKind = "untrack"
+	RevisionRun      RevisionKind = "run"      // it says what the next command has changed on the manager
 	RevisionArrival  RevisionKind = "arrival"  // a new node's first own entry, which runs all checks and reloads
 	RevisionAdoption RevisionKind = "adoption" // it turns the pushes of earlier releases into revisions
 )
@@ -32,7 +33,7 @@ type Revision struct {
 	Rules []Rule
 	// Files has the versions that have changed, and the directories above them, sorted by path.
 	Files []Item
-	// Expected has further versions that a node may have without a conflict, since a command has made them everywhere.
+	// Expected has the versions that a command has made on the manager. On a node, they are neither drift nor a conflict.
 	Expected []Item
 
 	Overwrite         []string // the manager's files replace whatever a node has at and below these paths

@@ -32,6 +32,12 @@ func (r *Rule) fields() []field {
 // HasCommands reports whether the rule has a check or a reload.
 func (r Rule) HasCommands() bool { return r.Check != "" || r.Reload != "" }
 
+// Equates reports whether a server's file counts as a version. A mode or an owner in the rule is only meant for the nodes,
+// so then the content decides.
+func (r Rule) Equates(version, found *Item) bool {
+	return version.Matches(found) || r.Mode+r.Owner != "" && version.HasContentOf(found)
+}
+
 // Flags returns the flags of iwx-queue push that set the rule's options, without its check and its reload.
 func (r Rule) Flags() []string {
 	var words []string

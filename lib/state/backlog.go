@@ -14,7 +14,7 @@ import (
 type Backlog struct {
 	Start   uint64   // as cluster.Node.Start
 	Seen    uint64   // it has not run the entries of earlier managers that follow this record
-	Entries []uint64 // the entries up to Seen that it has not run either
+	Entries []uint64 // the others that it has not run, or whose effects it has lost in a rollback
 	Begun   uint64   // the entry whose outcome is unknown, or 0
 }
 
@@ -22,9 +22,11 @@ type Backlog struct {
 const inBacklog = `SELECT value FROM backlog, json_each(entries) WHERE value IS NOT NULL`
 
 // Backlog returns the manager's backlog, which is empty for the server that has founded the cluster.
-func (s *Store) Backlog(ctx context.Context) (Backlog, error) {
+func (s *Store) Backlog(ctx context.Context) (Backlog, error) { return get(ctx, s, (*tx).backlog) }
+
+func (t *tx) backlog() (Backlog, error) {
 	columns := func(b *Backlog) []any { return []any{&b.Start, &b.Seen, asJSON(&b.Entries), &b.Begun} }
-	backlog, err := first(getAll(ctx, s, columns, `SELECT start, seen, entries, begun FROM backlog`))
+	backlog, err := first(all(t, columns, `SELECT start, seen, entries, begun FROM backlog`))
 	if backlog == nil {
 		return Backlog{Start: 1}, err
 	}
@@ -151,7 +153,7 @@ func (s *Store) owed(ctx context.Context, ownTerm bool) ([]OwedEntry, error) {
 	}
 	earlier := EntryFilter{Kind: queue.KindCommand, After: backlog.Seen, Last: termBegan - 1}
 	if len(backlog.Entries) > 0 {
-		earlier.After = backlog.Entries[0] - 1
+		earlier.After = min(earlier.After, backlog.Entries[0]-1)
 	}
 	hasEarlier := earlier.After < earlier.Last
 	if !hasEarlier && !ownTerm && len(backlog.Entries) == 0 {

@@ -89,6 +89,7 @@ type recovery struct {
 	found   *Recovery
 
 	awaitsAbsent bool // see Merge
+	wentBack     bool // no restore has begun an epoch, so the state has gone back together with the disk
 }
 
 // ended is a membership that an administrator or the node has ended.
@@ -123,7 +124,7 @@ func (r *recovery) run() error {
 	r.first, r.found = source.Tail.First, &Recovery{Node: source.ID}
 	steps := []func() error{
 		r.gather, r.check, r.readEnded, r.readVoids, r.withdraw, r.insert, r.change, r.begin, r.repeatVoids, r.cancelLost,
-		r.forgetTails, r.keepWaiting,
+		r.oweLost, r.forgetTails, r.keepWaiting,
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -257,6 +258,10 @@ func (r *recovery) withdraw() error {
 		return err
 	}
 	r.floor = max(r.floor, epoch)
+	err = r.row(`SELECT NOT EXISTS (SELECT 1 FROM log WHERE seq >= ? AND kind = ?)`, []any{r.first, queue.KindEpoch}, []any{&r.wentBack})
+	if err != nil {
+		return err
+	}
 	// Keep the epoch in which the lost records continue, even if it has no records
 	// before them.
 	stays := r.found.Records[0].Epoch
@@ -372,6 +377,33 @@ func (r *recovery) cancelLost() error {
 		}
 	}
 	return nil
+}
+
+// oweLost adds the recovered runs and pushes to the backlog of a manager whose disk has lost their effects.
+func (r *recovery) oweLost() error {
+	if !r.wentBack {
+		return nil
+	}
+	backlog, err := r.backlog()
+	if err != nil {
+		return err
+	}
+	lost, err := all(r.tx, column[uint64], `SELECT seq FROM log WHERE seq >= ? AND erased = 0 AND seq NOT IN (`+voidedEntries+`)
+		AND (seq IN (SELECT seq FROM ran_on_manager) OR seq IN (SELECT seq FROM push_entry WHERE kind = ?) AND `+forBaseline+`)
+		ORDER BY seq`, r.first, string(queue.RevisionPush))
+	if err != nil {
+		return err
+	}
+	for _, seq := range lost {
+		targets, err := queue.DecodeTargets(r.found.Records[seq-r.first].Targets)
+		if err != nil {
+			return err
+		}
+		if targets.Scope != queue.ScopeNodes {
+			backlog.Entries = append(backlog.Entries, seq)
+		}
+	}
+	return r.setBacklog(backlog)
 }
 
 // forgetTails deletes the records that nodes have sent if the log has them now, and ends the wait for these

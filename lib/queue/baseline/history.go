@@ -184,3 +184,27 @@ func (h *History) RowsOf(isWanted func(path string) bool) map[string][]Row {
 	}
 	return rows
 }
+
+// Expectations has the versions that commands have made on the manager, by path. Each list is in order.
+type Expectations map[string][]Row
+
+// Expectations returns those of all entries.
+func (h *History) Expectations() Expectations {
+	expected := Expectations{}
+	for _, entry := range h.Entries {
+		for i := range entry.Expected {
+			version := &entry.Expected[i]
+			expected[version.Path] = append(expected[version.Path], Row{version, entry})
+		}
+	}
+	return expected
+}
+
+// Since returns the versions of a path that have followed its row, which may be the zero value.
+func (e Expectations) Since(path string, pushed Row) []Row {
+	rows := e[path]
+	for len(rows) > 0 && pushed.Entry != nil && rows[0].Entry.Seq < pushed.Entry.Seq {
+		rows = rows[1:]
+	}
+	return rows
+}

@@ -65,7 +65,11 @@ func (h *History) Needs(horizon uint64, commands []uint64) Needs {
 			continue
 		}
 
-		isNeeded := len(entry.Exceptions) > 0
+		isUnpushed := func(version queue.Item) bool {
+			row, has := atHorizon.Files[version.Path]
+			return atHorizon.Rules.Tracks(version.Path) && (!has || row.Entry.Seq < entry.Seq)
+		}
+		isNeeded := len(entry.Exceptions) > 0 || slices.ContainsFunc(entry.Expected, isUnpushed)
 		for _, rule := range entry.Rules {
 			at := place{stretch, rule.Path, true}
 			isNeeded = isNeeded || !replaced[at]

@@ -81,7 +81,8 @@ func (s *sweep) contents(dir string) (changes []Change, all bool) {
 		entries = slices.DeleteFunc(entries, func(entry fs.DirEntry) bool { return s.keeps(dir + "/" + entry.Name()) })
 	}
 	// Count them first, so that too many are refused before each one is examined.
-	if s.seen += len(entries); s.seen > s.limit && s.err == nil {
+	s.seen += len(entries)
+	if s.seen > s.limit && s.err == nil {
 		s.err = fault.New(fault.Failed, "%s: this node has more than %d files that the manager lacks", dir, s.limit)
 	}
 	all = len(entries) == found

@@ -133,7 +133,8 @@ func (s *savedFiles) addFile(file string, info fs.FileInfo, err error) error {
 	}
 	attributes := attributesOf(info)
 	item := queue.Item{Kind: kindOf(info), Path: strings.TrimPrefix(file, s.dir), Mode: attributes.Mode, UID: attributes.UID, GID: attributes.GID}
-	if s.size += int(info.Size()); s.size > MaxTotal {
+	s.size += int(info.Size())
+	if s.size > MaxTotal {
 		return fmt.Errorf("they exceed the limit of %s", human.Size(MaxTotal))
 	}
 	switch item.Kind {

@@ -76,7 +76,11 @@ func (v *runVerb) Run(c *cli.Context) error {
 	status, err := batch.RunHereFirst(c, command, func(variables []string, started func(pid int)) (fault.Code, error) {
 		here := *command
 		here.Env = slices.Concat(command.Env, variables)
-		return held.Run(c, &here, v.Cwd, stdout, stderr, started)
+		status, err := held.Run(c, &here, v.Cwd, stdout, stderr, started)
+		if status == 0 && err == nil {
+			recordEdits()
+		}
+		return status, err
 	})
 	if err != nil {
 		return err
@@ -84,7 +88,6 @@ func (v *runVerb) Run(c *cli.Context) error {
 	if status != 0 {
 		return cli.Exit(status)
 	}
-	recordEdits()
 	return v.waitRun(c, server, batch.First.Seq, batch.First.Seq, batch.Targets)
 }
 
@@ -108,8 +111,8 @@ func (v *runVerb) confirm(c *cli.Context, batch *entries.Batch, command *queue.C
 	return lintCommands(c, batch.Server, v.Yes, []commandLine{{command: command}}, findings...)
 }
 
-// watchTracked looks at the tracked files. The function that it returns notes which of them the command has changed. A
-// failure of either can only make a later push take that for a conflict, so it is a warning.
+// watchTracked looks at the tracked files. The function that it returns records which of them the command has changed.
+// A failure of either can only make the nodes report those as drifted, so it is a warning.
 func watchTracked(c *cli.Context, server *local.Server) (record func()) {
 	note, err := tracked.WatchRun(c, server)
 	return func() {

@@ -198,36 +198,44 @@ func (m *model) takeOver(promote func(root string)) func() {
 		m.must("wait")
 		promote(successor.root)
 		m.manager, m.standby = successor, m.manager
-		m.afterRun = disk{}
 		m.holdDifferences()
 	}
 }
 
-// rollBack takes the manager's disk back to before some pushes.
+// rollBack takes the manager's disk back to before a command and some pushes, with which it then catches up.
 func (m *model) rollBack() {
 	m.Logf("> %s is rolled back", m.manager)
 	if m.standby != nil {
 		m.cluster.DropStandby(m.standby.root)
 		m.standby = nil
 	}
-	files, afterRun := maps.Clone(m.disks[m.manager]), maps.Clone(m.afterRun)
+	files := maps.Clone(m.disks[m.manager])
 	m.cluster.RollBack(func() {
+		m.runEdit(modelled[2])
+		files[modelled[2]] = m.disks[m.manager][modelled[2]]
+		before := maps.Clone(m.pushed)
 		for _, path := range modelled[:2] {
 			m.edit(m.manager, path)
 			m.pushAll()
 		}
 		m.must("add", "--", "true")
+		for _, path := range modelled {
+			if m.pushed[path] != before[path] && !m.excepted[m.manager][path] {
+				files[path] = m.pushed[path]
+			}
+		}
 	})
-	m.disks[m.manager], m.afterRun = files, afterRun
+	m.must("catch-up")
+	m.disks[m.manager] = files
 	m.holdDifferences()
 }
 
 func (m *model) holdDifferences() {
 	m.held = disk{}
 	for _, path := range modelled {
-		if own := m.disks[m.manager][path]; own != m.pushed[path] {
+		own := m.disks[m.manager][path]
+		if afterRun, hasRun := m.afterRun[path]; own != m.pushed[path] && !(hasRun && own == afterRun) {
 			m.held[path] = own
-			delete(m.afterRun, path)
 		}
 	}
 }

@@ -1,5 +1,6 @@
 // Package catchup runs the entries on the manager that it missed before it took over. A server that was restored from a
-// backup has missed the whole baseline, and a promoted standby whatever it had not replayed yet.
+// backup has missed the whole baseline, a promoted standby whatever it had not replayed yet, and a manager that was rolled
+// back the runs and pushes since its snapshot.
 //
 // The manager's daemon replays nothing, so this happens only on request. The commands run as on a node.
 package catchup

@@ -61,6 +61,6 @@ func describeBacklog(ctx context.Context, server *local.Server) (string, error) 
 	if numbers == nil {
 		return "", nil
 	}
-	return fmt.Sprintf("this manager has not run %s from before it took over: %s",
+	return fmt.Sprintf("this manager has not run %s from before its takeover or recovery: %s",
 		human.Count(len(numbers), "entry", "entries"), human.JoinAtMost(numbers, 10)), nil
 }

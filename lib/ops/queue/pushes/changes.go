@@ -50,9 +50,6 @@ func (d *Draft) findChanges(ctx context.Context) error {
 		version.IsFirst = !d.set.Rules.Tracks(path)
 		d.Revision.Files = append(d.Revision.Files, version)
 		d.Revision.Changes = d.Revision.Changes || !d.isRepetition(&version)
-		if note := d.set.Notes.Files[path]; note.Cause == tracked.AfterRun {
-			d.Revision.Expected = append(d.Revision.Expected, note.Version)
-		}
 	}
 	d.Revision.Rules = d.touchedRules()
 	return tracked.CheckSize(len(versions), 0)
@@ -96,7 +93,7 @@ func (d *Draft) dropNonEdits(ctx context.Context, versions map[string]queue.Item
 	for _, path := range slices.Sorted(maps.Keys(versions)) {
 		isNamed := !o.All && slices.Contains(d.paths, path)
 		switch cause := causes[path]; cause {
-		case tracked.Edited, tracked.Doubtful, tracked.AfterRun:
+		case tracked.Edited, tracked.Doubtful:
 			continue
 		case tracked.Generated, tracked.Excepted:
 			if isNamed && (cause == tracked.Generated || o.Force || o.Overwrite) {

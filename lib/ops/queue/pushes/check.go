@@ -72,6 +72,11 @@ func (d *Draft) checkDocumentRoots(ctx context.Context, roots []string) error {
 	ctx, cancel := context.WithTimeout(ctx, conflictLimit)
 	defer cancel()
 	answers := tracked.AskNodes(ctx, d.Server, d.scanner.Key, d.Nodes, tracked.Question{Items: asked})
+	if len(answers) > 0 && !slices.ContainsFunc(answers, func(answer tracked.Answer) bool { return answer.Error == "" }) {
+		err := fault.New(fault.Busy, "nothing was pushed, since no node can be asked for the document root %s",
+			queue.Quote(asked[0].Path))
+		return fault.Hint(err, "repeat this push once a node is back; if the nodes have that directory, add --force")
+	}
 	for _, root := range asked {
 		var lacking []string
 		for i, answer := range answers {

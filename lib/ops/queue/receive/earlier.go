@@ -94,9 +94,10 @@ func (r *receiver) fetchSecrets(ctx context.Context, push *queue.Push) (err erro
 	for from := 0; ; {
 		contents, next, err := secretsOf(ctx, r.server, push, from)
 		r.contents.Add(contents)
-		if from = next; err != nil || next == 0 {
+		if err != nil || next == 0 {
 			return err
 		}
+		from = next
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strings"
 
 	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/queue"
@@ -34,7 +33,8 @@ type plan struct {
 
 	wanted     map[string]insistence
 	rows       map[string][]baseline.Row // of the wanted paths
-	rules      queue.Rules               // whose commands run
+	expected   baseline.Expectations
+	rules      queue.Rules // whose commands run
 	swept      host.PathSet
 	hasSecrets bool
 
@@ -215,6 +215,7 @@ type sight struct {
 // decide looks at each wanted path, and sorts it into the files, the conflicts and the drifted ones.
 func (p *plan) decide(ctx context.Context) error {
 	p.rows = p.set.History.RowsOf(func(path string) bool { return p.wanted[path] != 0 })
+	p.expected = p.set.History.Expectations()
 	var changedHere []*sight
 	for _, path := range slices.Sorted(maps.Keys(p.wanted)) {
 		at, err := p.look(ctx, path)
@@ -324,24 +325,15 @@ func (p *plan) wouldLoseContents(at *sight) bool {
 // later entry, or by a command that has run on all servers. A path that no push has owned before may have any version.
 func (p *plan) isKnown(found *queue.Item) bool {
 	rule := p.state.Rules.Owner(found.Path)
-	isSame := func(version *queue.Item) bool {
-		return version.Matches(found) || rule.Mode+rule.Owner != "" && version.HasContentOf(found)
-	}
-	for _, entry := range p.entries {
-		at, has := slices.BinarySearchFunc(entry.Expected, found.Path, func(version queue.Item, path string) int {
-			return strings.Compare(version.Path, path)
-		})
-		if has && isSame(&entry.Expected[at]) {
-			return true
-		}
-	}
+	isSame := func(row baseline.Row) bool { return rule.Equates(row.Item, found) }
+	isExpected := func(since baseline.Row) bool { return slices.ContainsFunc(p.expected.Since(found.Path, since), isSame) }
 
 	isFirst := false
 	for _, row := range slices.Backward(p.rows[found.Path]) {
 		if row.Entry.Seq > p.target {
 			continue
 		}
-		if isSame(row.Item) {
+		if isSame(row) {
 			return true
 		}
 		switch {
@@ -352,10 +344,13 @@ func (p *plan) isKnown(found *queue.Item) bool {
 		case row.Entry.IsOneOff:
 			isFirst = false
 		default:
-			return found.Kind == queue.ItemDir && row.Kind == queue.ItemGone
+			return isExpected(row) || found.Kind == queue.ItemDir && row.Kind == queue.ItemGone
 		}
 	}
-	return isFirst || found.Kind == queue.ItemGone || found.Kind == queue.ItemDir && p.state.Version(found.Path).Kind == queue.ItemDir
+	if isFirst || isExpected(baseline.Row{}) {
+		return true
+	}
+	return found.Kind == queue.ItemGone || found.Kind == queue.ItemDir && p.state.Version(found.Path).Kind == queue.ItemDir
 }
 
 // add adds a path to the files.

@@ -151,7 +151,8 @@ func (p *plan) fillShown(ctx context.Context, proposal *Proposal) (hidden host.P
 		if isSent || p.readOwn(version) {
 			continue
 		}
-		if shown++; shown > maxShown || hidden.Covers(path) {
+		shown++
+		if shown > maxShown || hidden.Covers(path) {
 			hidden[path] = true
 			delete(p.versions, path)
 		}

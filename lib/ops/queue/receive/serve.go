@@ -69,7 +69,8 @@ func secretsOf(ctx context.Context, server *local.Server, push *queue.Push, from
 		if err != nil {
 			return nil, 0, err
 		}
-		if size += len(content); size > queue.MaxPage && contents != nil {
+		size += len(content)
+		if size > queue.MaxPage && contents != nil {
 			return contents, i, nil
 		}
 		if found {

@@ -42,15 +42,13 @@ func (s *Set) adopt(ctx context.Context) error {
 		return err
 	}
 	const line = "iwx-queue sync (the earlier pushes become tracked files)"
-	revision := queue.Revision{Kind: queue.RevisionAdoption, Line: line, ScriptLine: "iwx-queue sync", Earlier: a.earlier}
+	revision := queue.Revision{Kind: queue.RevisionAdoption, Line: line, Earlier: a.earlier}
 	for _, path := range slices.Sorted(maps.Keys(edits)) {
 		if edits[path] {
 			revision.Generated = append(revision.Generated, path)
 		}
 	}
-	command := revision.Command()
-	command.QueuedAt, command.QueuedBy, command.Timeout = server.Now(), "iwx-queued", server.Config.Queue.Timeout
-	body, err := command.Encode()
+	draft, err := s.draftOf(revision)
 	if err != nil {
 		return err
 	}
@@ -60,7 +58,6 @@ func (s *Set) adopt(ctx context.Context) error {
 	if err := adopted.noteEarlierEdits(ctx, edits); err != nil {
 		return err
 	}
-	draft := state.Draft{Kind: queue.KindCommand, Targets: queue.Targets{Scope: queue.ScopeBaseline}, Body: body}
 	_, err = server.Store.AppendRevision(ctx, s.Head.Seq, state.Files{Contents: a.contents, IsTracked: true}, draft)
 	if errors.Is(err, state.ErrOvertaken) {
 		_, err = Open(ctx, server)

@@ -34,7 +34,8 @@ func Contents(ctx context.Context, server *local.Server, digests [][]byte, sizeB
 		if err != nil {
 			return nil, 0, err
 		}
-		if size += len(content); size > sizeBytes && contents != nil {
+		size += len(content)
+		if size > sizeBytes && contents != nil {
 			return contents, i, nil
 		}
 		if found {

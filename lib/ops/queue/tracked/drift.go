@@ -3,6 +3,7 @@ package tracked
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"iwx/lib/cluster"
@@ -90,9 +91,15 @@ func (w *DriftWatcher) describe(look *survey, through uint64) []condition.Condit
 		}
 	}
 	var drifted, lacked []string
+	expected := history.Expectations()
 	for _, version := range look.differing {
 		if w.set.Notes.CauseOf(&version) == Generated || !w.set.Rules.Tracks(version.Path) {
 			continue
+		}
+		rule := w.set.Rules.Owner(version.Path)
+		isSame := func(row baseline.Row) bool { return rule.Equates(row.Item, &version) }
+		if slices.ContainsFunc(expected.Since(version.Path, look.Files[version.Path]), isSame) {
+			continue // The manager reports it as not pushed.
 		}
 		if skipped := w.skippedEntry(look.Files[version.Path].Entry); skipped != 0 {
 			lacked, skips.Lacked = append(lacked, version.Path), max(skips.Lacked, skipped)

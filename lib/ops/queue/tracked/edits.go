@@ -108,7 +108,8 @@ func (s *Set) differences(ctx context.Context) (versions []queue.Item, err error
 			return err
 		}
 		untracked, err := s.untrackedDifferences(ctx, scanner)
-		versions = append(scan.Changes(nil).Versions, untracked...)
+		changes := scan.Changes(nil)
+		versions = slices.Concat(changes.Versions, lists.Map(changes.missing, queue.Gone), untracked)
 		return err
 	})
 	return versions, err
@@ -134,36 +135,6 @@ func (s *Set) untrackedDifferences(ctx context.Context, scanner *install.Scanner
 		}
 	}
 	return versions, nil
-}
-
-// WatchRun looks at the tracked files before a command of iwx-queue run. The function that it returns notes what the
-// command has changed, which the nodes may then have too.
-func WatchRun(ctx context.Context, server *local.Server) (record func() error, err error) {
-	set, err := Load(ctx, server)
-	if err != nil {
-		return nil, err
-	}
-	differing, err := set.differences(ctx)
-	if err != nil {
-		return nil, err
-	}
-	before := lists.ByKey(differing, func(version queue.Item) string { return version.Path })
-	return func() error {
-		after, err := set.differences(ctx)
-		changed := lists.Filter(after, func(version queue.Item) bool { return !new(before[version.Path]).Matches(&version) })
-		if err != nil || changed == nil {
-			return err
-		}
-		return set.ChangeNotes(ctx, func(notes *Notes) {
-			for _, version := range changed {
-				if earlier, differed := before[version.Path]; differed && notes.CauseOf(&earlier) == Inherited {
-					notes.Add(Inherited, version)
-				} else {
-					notes.Add(AfterRun, version)
-				}
-			}
-		})
-	}, nil
 }
 
 // Review is Set.Review for a manager whose restore or takeover has just ended.
@@ -196,6 +167,7 @@ func (s *Set) Review(ctx context.Context) (isDone bool, err error) {
 		if differing, err = s.differences(ctx); err != nil {
 			return false, err
 		}
+		differing = s.withoutRunResults(differing)
 		if err := s.refillAll(ctx); err != nil {
 			return false, err
 		}
@@ -206,6 +178,15 @@ func (s *Set) Review(ctx context.Context) (isDone bool, err error) {
 		}
 		notes.Epoch = epoch
 		notes.inherit(differing)
+	})
+}
+
+// withoutRunResults leaves out the versions that the last command to change them has made on the manager of that time.
+func (s *Set) withoutRunResults(versions []queue.Item) []queue.Item {
+	expected := s.History.Expectations()
+	return slices.DeleteFunc(versions, func(version queue.Item) bool {
+		rows := expected.Since(version.Path, s.Files[version.Path])
+		return len(rows) > 0 && rows[len(rows)-1].Matches(&version)
 	})
 }
 
@@ -241,8 +222,13 @@ func ProtectOwnPushes(ctx context.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
+	backlog, err := server.Store.Backlog(ctx)
+	if err != nil {
+		return err
+	}
 	own := lists.Filter(set.History.Entries, func(entry *baseline.Entry) bool {
-		return entry.Kind == queue.RevisionPush && !entry.IsOneOff && entry.Epoch >= terms[len(terms)-1].Epoch
+		isOnDisk := entry.Epoch >= terms[len(terms)-1].Epoch && !slices.Contains(backlog.Entries, entry.Seq)
+		return entry.Kind == queue.RevisionPush && !entry.IsOneOff && isOnDisk
 	})
 	if own == nil {
 		return nil

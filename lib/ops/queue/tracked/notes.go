@@ -25,7 +25,6 @@ const (
 	Edited    Cause = iota // no other cause is known
 	Generated              // the check or the reload of a push has written it, as postmap(1) does
 	Doubtful               // on the manager: it has changed during those commands, but on no node so far
-	AfterRun               // on the manager: iwx-queue run has changed it, so the nodes may have the same
 	Inherited              // it already differed when the server took over or gave up the manager's role
 	Undone                 // a push of this version was undone
 	Cancelled              // or cancelled

@@ -258,6 +258,7 @@ type Changes struct {
 	Versions []queue.Item // new, changed and deleted, in the order of their paths
 	Lost     []string     // the outermost paths that the manager lacks, and that the nodes keep
 	Emptied  []string     // the directories with a deleting rule that have nothing in them any more
+	missing  []string     // all paths at and below those two
 }
 
 // Changes compares the scan with the set. What the manager lacks at or below a path in deleted is deleted on the nodes.
@@ -270,7 +271,6 @@ func (s *Scan) Changes(deleted host.PathSet) Changes {
 			changes.Versions = append(changes.Versions, *version)
 		}
 	}
-	var lost []string
 	for path, row := range s.set.Files {
 		if s.Files[path] != nil || !row.Exists() || !s.roots.Covers(path) || s.leftOut.Covers(path) || !s.rules.Tracks(path) {
 			continue
@@ -278,10 +278,10 @@ func (s *Scan) Changes(deleted host.PathSet) Changes {
 		if deleted.Covers(path) || s.isMeantToGo(path) {
 			changes.Versions = append(changes.Versions, queue.Gone(path))
 		} else {
-			lost = append(lost, path)
+			changes.missing = append(changes.missing, path)
 		}
 	}
-	for _, path := range Outermost(lost) {
+	for _, path := range Outermost(changes.missing) {
 		dir := queue.Parent(path)
 		switch {
 		case !s.rules[dir].Delete || s.Files[dir] == nil:

@@ -155,7 +155,7 @@ func (s *Set) describe(changes Changes, causes map[string]Cause) (list []conditi
 		}
 		list = append(list, c)
 	}
-	if paths := Outermost(with(Edited, Doubtful, AfterRun)); paths != nil {
+	if paths := Outermost(with(Edited, Doubtful)); paths != nil {
 		add("", notPushed, "the manager has changed "+QuoteAll(paths), "to push it: iwx-queue push --all")
 	}
 	if paths := slices.Concat(changes.Lost, changes.Emptied); len(paths) > 0 {

@@ -87,7 +87,8 @@ func (w *watcher) look(ctx context.Context, compare func() (seen []string, err e
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if w.failure = err; err == nil {
+	w.failure = err
+	if err == nil {
 		w.scanner.Trim()
 		w.isDue = w.notify.watch(w.set.Rules, seen)
 	}
