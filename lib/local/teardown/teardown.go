@@ -32,6 +32,7 @@ const (
 	File      = "file"      // removed, unless somebody has edited it
 	Directory = "directory" // removed with what is in it if that is ours alone, else when it is empty
 	Unit      = "unit"      // no longer started at boot, and stopped where that is not this process
+	Aside     = "aside"     // a directory that has made room for a share; it stays, and is named
 )
 
 // Setup is the setup of a server, to be undone.
@@ -135,6 +136,11 @@ func (s *Setup) undo(ctx context.Context, u state.Undo) (kept string, err error)
 		return "", err
 	case Unit:
 		return "", s.EndUnit(ctx, u.Target)
+	case Aside:
+		if atomicfile.IsMissing(path) {
+			return "", nil
+		}
+		return path + ", with the files that made room for a share", nil
 	}
 	return u.Kind + " " + u.Target + ", which was created by a newer iwx", nil
 }

@@ -187,6 +187,9 @@ func (j *joining) join() error {
 		return err
 	}
 	j.warnOfHostingNeeds(checked)
+	if j.options.MoveAside {
+		return j.noteAside(j.answer.Shares)
+	}
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/converge/storage"
 	"iwx/lib/converge/storage/squash"
 	"iwx/lib/local"
+	"iwx/lib/local/teardown"
 	"iwx/lib/site/account"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
@@ -160,6 +161,20 @@ func (here *Host) moveAside(shares []string) error {
 	return nil
 }
 
+// noteAside records the directories that moveAside has made, so that leaving can name them.
+func (here *Host) noteAside(shares []string) error {
+	for _, share := range shares {
+		dir := here.inRoot(share + asideSuffix)
+		if atomicfile.IsMissing(dir) {
+			continue
+		}
+		if err := here.NoteForReset(teardown.Aside, dir); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // renameMountPoint gives a directory its new name, and leaves an empty one in its place.
 func (here *Host) renameMountPoint(share string) error {
 	dir := here.inRoot(share)
@@ -214,7 +229,10 @@ func (here *Host) freeMountPoints(dryRun bool) error {
 	}
 	if !dryRun {
 		defer daemon.Poke(here.Run)
-		return here.moveAside(shares)
+		if err := here.moveAside(shares); err != nil {
+			return err
+		}
+		return here.noteAside(shares)
 	}
 	here.printMoves(shares)
 	return nil
