@@ -15,11 +15,11 @@ import (
 // is a record of a later epoch that a node has, or the other manager's Claim. A manager with a
 // successor serves nothing, neither nodes nor clients, and queues nothing.
 type Successor struct {
-	OwnEpoch uint64 // the epoch of this manager
-	Epoch    uint64 // the epoch that the node follows
-	Node     string // its name; "": another server answered as the manager at the quorum IP
-	Reason   string // why that epoch began: "restored from the backup of ..."; "" if the node did not send it
-	At       time.Time
+	OwnEpoch uint64    // the epoch of this manager
+	Epoch    uint64    // the epoch that the node follows
+	Node     string    // its name; "": another server answered as the manager at the quorum IP
+	Reason   string    // why that epoch began: "restored from the backup of ..."; "" if the node did not send it
+	At       time.Time // after a switchover: a moment before the standby's last copy began
 
 	HandedOver bool // in a switchover, so nothing is left only on this server
 }

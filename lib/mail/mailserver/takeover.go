@@ -56,9 +56,19 @@ func Start(ctx context.Context) error {
 
 // Stop begins to stop Postfix and Dovecot, and returns once nothing can write to the mailboxes. Their units take more than
 // a second longer.
-func Stop(ctx context.Context) error {
+func Stop(ctx context.Context) error { return stop(ctx, "postfix.service", "dovecot.service") }
+
+// StopDovecot is like Stop, but leaves Postfix running.
+func StopDovecot(ctx context.Context) error { return stop(ctx, "dovecot.service") }
+
+// StartDovecot begins to start Dovecot.
+func StartDovecot(ctx context.Context) error {
+	return systemd.Do(ctx, "start --no-block", "dovecot.service")
+}
+
+func stop(ctx context.Context, units ...string) error {
 	_ = systemd.Do(ctx, "kill", "dovecot.service") // fails if it does not run; stop would signal the sessions last
-	if err := systemd.Do(ctx, "stop --no-block", "postfix.service", "dovecot.service"); err != nil {
+	if err := systemd.Do(ctx, "stop --no-block", units...); err != nil {
 		return err
 	}
 	writes := func(p process.Process) bool {
@@ -70,7 +80,7 @@ func Stop(ctx context.Context) error {
 	}) == nil {
 		return nil
 	}
-	return systemd.Do(ctx, "stop", "postfix.service", "dovecot.service")
+	return systemd.Do(ctx, "stop", units...)
 }
 
 // promoted returns the file whose time says when this server, a former node, got the manager's mail settings.

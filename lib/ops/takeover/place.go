@@ -112,7 +112,8 @@ func (r *rejoining) readPlace() (*setup.FormerManager, error) {
 	}
 	if len(owed) > 0 {
 		if err := tracked.ProtectOwnPushes(r.Ctx, r.Server); err != nil {
-			r.Warnf("cannot keep this server's own pushes safe from earlier entries: %s", fault.Message(err))
+			err = fault.Errorf("cannot keep this server's own pushes safe from earlier entries: %w", err)
+			return nil, fault.Hint(err, "nothing was changed; fix the cause, then: iwx-standby rejoin")
 		}
 	}
 	former := &setup.FormerManager{Start: backlog.Start}

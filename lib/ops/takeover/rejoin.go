@@ -24,6 +24,7 @@ import (
 	"iwx/lib/database/replication"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/balancer/delivery"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/users/crontabs"
 	"iwx/lib/site/vhost"
@@ -55,6 +56,10 @@ type rejoinPlan struct {
 	Reserve    bool       `json:"reserve,omitempty"`
 	HandedOver bool       `json:"handed_over,omitempty"` // in a switchover, with a working MariaDB
 	Aside      string     `json:"aside"`                 // the directory for what is in the way
+
+	// These are for a switchover.
+	Copied        time.Time `json:"copied,omitzero"`          // the last copy began after this
+	StartsDovecot bool      `json:"starts_dovecot,omitempty"` // the administrator's own, which was stopped
 
 	Former *setup.FormerManager `json:"former,omitempty"` // nil in the plans of earlier versions
 }
@@ -214,6 +219,12 @@ func (r *rejoining) makePlan() error {
 			}
 			r.plan.Disks = append(r.plan.Disks, share)
 		} else if err := r.checkNotHidden(share); err != nil {
+			return err
+		}
+	}
+	if successor.HandedOver {
+		r.plan.Copied = successor.At
+		if r.plan.StartsDovecot, err = delivery.UsesOwnDovecot(r.Ctx, r.Server); err != nil {
 			return err
 		}
 	}
@@ -463,7 +474,7 @@ func (r *rejoining) merge() error {
 		return err
 	}
 	defer conn.Close()
-	result, err := stranded.Send(r.Ctx, conn, standby.Files(mirrorDir(r.Server), "/"))
+	result, err := stranded.Send(r.Ctx, conn, standby.Files(mirrorDir(r.Server), "/"), r.plan.Copied)
 	if result == nil {
 		return err
 	}

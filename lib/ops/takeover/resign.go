@@ -6,6 +6,7 @@ import (
 
 	"iwx/lib/converge"
 	"iwx/lib/local"
+	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/appliers"
 	"iwx/lib/sys/systemd"
 )
@@ -41,6 +42,11 @@ func (r *rejoining) settleUnits() error {
 	}
 	if failed := systemd.Failed(r.Ctx, local.BalanceUnit, local.MetricsUnit); failed != nil {
 		if err := systemd.Do(r.Ctx, "reset-failed", failed...); err != nil {
+			return err
+		}
+	}
+	if r.plan.StartsDovecot {
+		if err := mailserver.StartDovecot(r.Ctx); err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
 
 	"iwx/lib/mail/maildir"
 	"iwx/lib/sys/atomicfile"
@@ -56,8 +57,9 @@ type Result struct {
 }
 
 // Send is the old manager's side of a merge. root is the directory below which it now has its shares and mailboxes.
-// Repeating it is safe.
-func Send(ctx context.Context, conn io.ReadWriter, root string) (*Result, error) {
+// After a switchover, copied is a time on its own clock before the last copy began; otherwise it is zero. Repeating it is
+// safe.
+func Send(ctx context.Context, conn io.ReadWriter, root string, copied time.Time) (*Result, error) {
 	in, out := bufio.NewReader(conn), bufio.NewWriterSize(conn, 64<<10)
 	var g greeting
 	if err := readLine(in, &g); err != nil {
@@ -68,7 +70,7 @@ func Send(ctx context.Context, conn io.ReadWriter, root string) (*Result, error)
 		return nil, err
 	}
 	known := decodeKeys(data)
-	err := sendFiles(ctx, out, root, &g, known)
+	err := sendFiles(ctx, out, root, &g, known, copied)
 	if mailboxes := filepath.Join(root, g.Mailboxes); err == nil && !g.Planned {
 		err = maildir.Folders(mailboxes, func(dir string) error {
 			return maildir.Since(mailboxes, dir, g.Since, func(p maildir.Path) error {
@@ -96,15 +98,29 @@ func Send(ctx context.Context, conn io.ReadWriter, root string) (*Result, error)
 }
 
 // sendFiles sends what has changed since the last run of the mirror.
-func sendFiles(ctx context.Context, out io.Writer, root string, g *greeting, known Keys) error {
+func sendFiles(ctx context.Context, out io.Writer, root string, g *greeting, known Keys, copied time.Time) error {
 	// The contents of a renamed directory look old. fresh is one that the mirror lacked, and moved is one that may have
 	// taken the place of another, as in the update of a plugin.
 	var fresh, moved string
+	var removed string // a directory that the new manager has renamed or deleted before its inventory
 	var listings []string
 	err := walk(ctx, root, g.Shares, func(path string, info fs.FileInfo) error {
 		inFresh, inMoved := fresh != "" && host.Within(path, fresh), moved != "" && host.Within(path, moved)
 		if changeTime(info).Before(g.Since) && !inFresh && (!inMoved || known.has(lateKey(path)) || known.has(lateKey(filepath.Dir(path)))) {
 			return nil
+		}
+		// The last copy of a switchover has brought such a file, even if the inventory has come too late to show that.
+		if changeTime(info).Before(copied) && !inFresh && !inMoved {
+			if removed != "" && host.Within(path, removed) {
+				return nil
+			}
+			if !known.has(pathKey(path)) && known.has(lateKey(filepath.Dir(path))) {
+				removed = path
+				return nil
+			}
+			if !info.IsDir() && known.has(lateKey(path)) {
+				return nil
+			}
 		}
 		mirrored := known.has(versionKey(path, info.Size(), info.ModTime()))
 		switch {

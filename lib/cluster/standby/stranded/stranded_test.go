@@ -25,12 +25,14 @@ func shellIn(t *testing.T, dir string) func(string) string {
 }
 
 // mergeIn merges dir/old into dir/new.
-func mergeIn(t *testing.T, dir string) *Result {
+func mergeIn(t *testing.T, dir string) *Result { return mergeSince(t, dir, time.Time{}) }
+
+func mergeSince(t *testing.T, dir string, copied time.Time) *Result {
 	a, b := net.Pipe()
 	defer a.Close()
 	m := &Merger{Inventory: InventoryOf(dir), Root: dir + "/new", Kept: dir + "/kept", Shares: []string{"/srv"}, Mailboxes: "/mail", Exists: func(string, uint32) bool { return true }}
 	go func() { m.Serve(b); b.Close() }()
-	result, err := Send(t.Context(), a, dir+"/old")
+	result, err := Send(t.Context(), a, dir+"/old", copied)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,5 +71,33 @@ func TestMerge(t *testing.T) {
 	sh(`rm old/srv/a/sparse new/srv/a/setuid new/mail/d/ann/Maildir/new/*`)
 	if r := mergeIn(t, dir); r.Messages+r.Files+len(r.Conflicts) != 0 {
 		t.Errorf("the second merge: %+v", r)
+	}
+}
+
+// After a switchover, what the new manager has changed before its inventory is neither a conflict nor brought back.
+func TestMergeAfterSwitchover(t *testing.T) {
+	dir := t.TempDir()
+	sh := shellIn(t, dir)
+	sh(`mkdir -p old/srv/new/folder old/srv/cur old/mail; cd old/srv; echo a | tee new/message new/folder/inner index >mapped
+		cd ../..; cp -a old new; echo unnoticed >old/srv/mapped; touch copied`)
+	info, err := os.Stat(dir + "/copied")
+	if err != nil {
+		t.Fatal(err)
+	}
+	copied := changeTime(info).Add(time.Nanosecond)
+	sh(`sleep 0.02; echo late >old/srv/late
+		cd new/srv; mv new/message cur/message:2,S; rm -r new/folder; echo other >index`)
+	inventory := InventoryOf(dir)
+	if err := inventory.Begin(&Former{Name: "old", Since: copied.Add(-Margin), Replaced: copied, Planned: true}, nil); err != nil {
+		t.Fatal(err)
+	}
+	if err := inventory.AddFiles(t.Context(), dir+"/new", []string{"/srv"}); err != nil {
+		t.Fatal(err)
+	}
+	if r := mergeSince(t, dir, copied); r.Files != 2 || r.Conflicts != nil {
+		t.Errorf("%+v", r)
+	}
+	if got := sh(`cd new/srv; find . -type f | sort; cat mapped`); got != "./cur/message:2,S ./index ./late ./mapped unnoticed" {
+		t.Error(got)
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/systemd"
 )
 
 // lmtpPort is the usual port of LMTP.
@@ -64,6 +65,23 @@ func Read(ctx context.Context, server *local.Server, setup *lb.Setup) (Delivery,
 		}
 	}
 	return d, nil
+}
+
+// UsesOwnDovecot reports whether the manager has a Dovecot that iwx-mail has not configured, and that clients reach through
+// the balancer.
+func UsesOwnDovecot(ctx context.Context, server *local.Server) (bool, error) {
+	if !server.HasSystemd() || !systemd.IsWanted(server.Root, "dovecot.service") {
+		return false, nil
+	}
+	domains, err := server.Store.MailDomains(ctx)
+	if err != nil || len(domains) > 0 {
+		return false, err
+	}
+	setup, err := server.Store.Balancing(ctx)
+	if err != nil {
+		return false, err
+	}
+	return slices.ContainsFunc(setup.Policies, OpensMailboxes), nil
 }
 
 // OpensMailboxes reports whether a policy is for POP3 or IMAP.

@@ -10,6 +10,7 @@ import (
 	"iwx/lib/lb/health"
 	"iwx/lib/lb/vip"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/balancer/delivery"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/sockets"
@@ -51,14 +52,14 @@ func (r *Role) stopMail(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	var delivery []uint16
+	var smtp []uint16
 	for _, service := range lb.Group("mail") {
 		if kind := service.Kind; kind == health.SMTP || kind == health.Submission || kind == health.SMTPS {
-			delivery = append(delivery, service.Port)
+			smtp = append(smtp, service.Port)
 		}
 	}
-	if !r.Server.Sandboxed() && vip.HoldPorts(ctx, command.Run, delivery) == nil {
-		r.awaitIdle(ctx, lastMessages, func(port uint16) bool { return slices.Contains(delivery, port) })
+	if !r.Server.Sandboxed() && vip.HoldPorts(ctx, command.Run, smtp) == nil {
+		r.awaitIdle(ctx, lastMessages, func(port uint16) bool { return slices.Contains(smtp, port) })
 	}
 	_ = r.delayClients(ctx, vip.DelayClients, switchLimit)
 	if err := r.controlMail(ctx, mailserver.Stop); err != nil {
@@ -68,6 +69,28 @@ func (r *Role) stopMail(ctx context.Context) error {
 		r.Log.Warn("the standby gets the spam filter's training without the latest changes", "error", err)
 	}
 	return nil
+}
+
+// stopOwnDovecot stops mail if the mailboxes are the administrator's own. They are on a share, so they must not change once
+// the standby begins its last copy. Dovecot stays off until this server has rejoined.
+func (r *Role) stopOwnDovecot(ctx context.Context) error {
+	isUsed, err := delivery.UsesOwnDovecot(ctx, r.Server)
+	if err != nil || !isUsed {
+		return err
+	}
+	if err := r.StopMailForCopy(); err != nil {
+		return err
+	}
+	return mailserver.StopDovecot(ctx)
+}
+
+// resumeOwnDovecot undoes stopOwnDovecot.
+func (r *Role) resumeOwnDovecot(ctx context.Context) error {
+	isUsed, err := delivery.UsesOwnDovecot(ctx, r.Server)
+	if err != nil || !isUsed {
+		return err
+	}
+	return mailserver.StartDovecot(ctx)
 }
 
 // SaveTraining keeps the spam filter's training ready for the standby. During a switchover, stopMail does that.

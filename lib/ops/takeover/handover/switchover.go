@@ -194,6 +194,9 @@ func (r *Role) stopServing(ctx context.Context, to *cluster.Registration, file s
 	if delayErr != nil {
 		r.Log.Warn("clients will be refused during the switchover", "error", delayErr)
 	}
+	if err := r.stopOwnDovecot(ctx); err != nil {
+		return err
+	}
 	if err := r.stopChanges(ctx, to.Name); err != nil {
 		return err
 	}
@@ -371,11 +374,17 @@ func (r *Role) checkIdle(ctx context.Context, selected func(port uint16) bool) e
 
 // endRole records that the node of that name has replaced this manager. The daemon ends after that.
 func (r *Role) endRole(ctx context.Context, name string) error {
-	epoch, err := r.Server.Store.Epoch(ctx)
+	coming, err := r.Server.Store.Successor(ctx)
 	if err != nil {
 		return err
 	}
-	successor := cluster.Successor{OwnEpoch: epoch, Epoch: epoch + 1, Reason: "node " + name + " has taken over, by iwx-standby promote", HandedOver: true, At: r.Server.Now()}
+	if !coming.Switching() {
+		return errors.New("this switchover is no longer recorded")
+	}
+	successor := cluster.Successor{
+		OwnEpoch: coming.OwnEpoch, Epoch: coming.OwnEpoch + 1, Reason: "node " + name + " has taken over, by iwx-standby promote",
+		HandedOver: true, At: coming.At,
+	}
 	if err := r.Server.Store.SaveSuccessor(ctx, successor); err != nil {
 		return err
 	}
@@ -404,6 +413,7 @@ func (r *Role) Undo() {
 	r.Profiles.Withhold(nil)
 	r.allowWrites(ctx)
 	r.resumeCaches(ctx)
+	_ = daemon.Try(ctx, r.Log, "cannot start Dovecot again", r.resumeOwnDovecot)
 	_ = daemon.Try(ctx, r.Log, "cannot start the mail servers again", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, stopLimit/2) // the sites do not wait for it
 		defer cancel()
