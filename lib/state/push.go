@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -55,34 +56,78 @@ func (t *tx) indexEarlierPushes() error {
 
 // Revisions returns the history of the tracked files, as far as this server's log has it.
 func (s *Store) Revisions(ctx context.Context) (*baseline.History, error) {
-	return get(ctx, s, (*tx).revisions)
+	return get(ctx, s, func(t *tx) (*baseline.History, error) {
+		history, decoded, err := t.revisionsBeyond(s.revisions.Load())
+		if errors.Is(err, errRewritten) {
+			history, decoded, err = t.revisionsBeyond(nil)
+		}
+		s.revisions.Store(decoded)
+		return history, err
+	})
 }
 
+// decodedRevisions spares a daemon decoding all revisions again after each push. Nothing changes them.
+type decodedRevisions struct {
+	through  uint64 // the number of the last one
+	byDigest map[string]*queue.Revision
+}
+
+// errRewritten says that the log no longer has the decoded revisions, as after a recovery.
+var errRewritten = errors.New("the log was rewritten")
+
 func (t *tx) revisions() (*baseline.History, error) {
-	history := &baseline.History{}
+	history, _, err := t.revisionsBeyond(nil)
+	return history, err
+}
+
+// revisionsBeyond returns the history and its revisions. It only reads those that follow the known ones, which may be nil.
+func (t *tx) revisionsBeyond(known *decodedRevisions) (*baseline.History, *decodedRevisions, error) {
+	known = cmp.Or(known, &decodedRevisions{})
+	history, decoded := &baseline.History{}, &decodedRevisions{byDigest: map[string]*queue.Revision{}}
 	err := t.row(`SELECT EXISTS (SELECT 1 FROM push_entry WHERE kind = '')`, nil, []any{&history.NeedsAdoption})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	const query = `SELECT seq, epoch, targets, body FROM push_entry CROSS JOIN log USING (seq) WHERE push_entry.kind <> '' ORDER BY seq`
-	err = t.each(query, nil, func(rows *sql.Rows) error {
+	const query = `SELECT seq, epoch, targets, digest, iif(seq > ?, body, NULL) FROM push_entry CROSS JOIN log USING (seq)
+		WHERE push_entry.kind <> '' ORDER BY seq`
+	err = t.each(query, []any{known.through}, func(rows *sql.Rows) (err error) {
 		entry := &baseline.Entry{}
+		var digest string
 		var body []byte
-		if err := rows.Scan(&entry.Seq, &entry.Epoch, asTargets(&entry.Targets), &body); err != nil {
+		if err := rows.Scan(&entry.Seq, &entry.Epoch, asTargets(&entry.Targets), &digest, &body); err != nil {
 			return err
 		}
-		command, err := queue.DecodeCommand(body)
-		if err == nil {
-			entry.Revision, err = queue.DecodeRevision(command.Stdin)
+		entry.Revision = known.byDigest[digest]
+		if entry.Revision == nil && entry.Seq <= known.through {
+			return errRewritten
 		}
-		if err != nil {
-			return fmt.Errorf("entry %d: %w", entry.Seq, err)
+		if entry.Revision == nil {
+			if entry.Revision, err = decodeRevision(body); err != nil {
+				return fmt.Errorf("entry %d: %w", entry.Seq, err)
+			}
 		}
+		decoded.through, decoded.byDigest[digest] = entry.Seq, entry.Revision
 		history.Add(entry)
 		return nil
 	})
-	if err != nil || history.Entries == nil {
-		return history, err
+	if err != nil {
+		return nil, nil, err
+	}
+	return history, decoded, t.addVoids(history)
+}
+
+func decodeRevision(body []byte) (*queue.Revision, error) {
+	command, err := queue.DecodeCommand(body)
+	if err != nil {
+		return nil, err
+	}
+	return queue.DecodeRevision(command.Stdin)
+}
+
+// addVoids marks the entries of a history that are skipped, cancelled or undone.
+func (t *tx) addVoids(history *baseline.History) error {
+	if history.Entries == nil {
+		return nil
 	}
 	// A void without a record of its own only says that the node need not run the entry. It gets those files all the same.
 	voids, err := all(t, func(v *Void) []any { return []any{&v.Seq, &v.Node, &v.Disposition} },
@@ -91,7 +136,7 @@ func (t *tx) revisions() (*baseline.History, error) {
 		history.Void(void.Seq, void.Node, void.Disposition)
 	}
 	history.MarkUndone()
-	return history, err
+	return err
 }
 
 // RevisionsStamp returns a text that changes whenever the result of Revisions may describe another state.

@@ -54,6 +54,7 @@ type Store struct {
 	commits atomic.Int64 // of this process
 	suspect atomic.Bool  // see IsSuspect
 
+	revisions    atomic.Pointer[decodedRevisions]
 	checkpointed atomic.Value // the stamp of the write-ahead log at the last complete checkpoint
 
 	mu      sync.Mutex

@@ -25,12 +25,15 @@ func (b *bench) pushes(others []string) error {
 	return b.trackedAtRest()
 }
 
-// alternate times some steps in turn. The pause before each lets the daemons finish comparing their files.
-func alternate(rounds int, pause time.Duration, steps ...func(round int) error) ([]spread, error) {
+// alternate times some steps in turn. Before each, it waits for the daemons of the clusters, which compare their files after
+// a push.
+func alternate(rounds int, clusters []*cluster, steps ...func(round int) error) ([]spread, error) {
 	times := make([]spread, len(steps))
 	for round := range load.Count(rounds) {
 		for i, step := range steps {
-			time.Sleep(load.Pause(pause))
+			if err := awaitRest(clusters); err != nil {
+				return nil, err
+			}
 			began := time.Now()
 			if err := step(round); err != nil {
 				return nil, err
@@ -40,6 +43,28 @@ func alternate(rounds int, pause time.Duration, steps ...func(round int) error) 
 		}
 	}
 	return times, nil
+}
+
+// awaitRest waits for a second in which the daemons use less than a twentieth of a processor, but not beyond half a minute.
+func awaitRest(clusters []*cluster) error {
+	var pids []int
+	for _, c := range clusters {
+		for _, daemon := range c.procs {
+			pids = append(pids, daemon.Process.Pid)
+		}
+	}
+	for range load.Count(30) {
+		before, err := usageOf(pids)
+		if err != nil {
+			return err
+		}
+		time.Sleep(load.Pause(time.Second))
+		after, err := usageOf(pids)
+		if err != nil || after.cpu-before.cpu < time.Second/20 {
+			return err
+		}
+	}
+	return nil
 }
 
 func ratio(a, b spread) float64 { return float64(a.median()) / float64(b.median()) }
@@ -68,7 +93,7 @@ func (b *bench) smallPush(others []string) error {
 			return err
 		})
 	}
-	times, err := alternate(21, 100*time.Millisecond, steps...)
+	times, err := alternate(21, nil, steps...)
 	if err != nil {
 		return err
 	}
@@ -153,7 +178,7 @@ func (b *bench) pushInTree() error {
 	if err != nil {
 		return err
 	}
-	times, err := alternate(11, 2*time.Second, small.pushOne, small.rsyncAll, large.pushOne)
+	times, err := alternate(11, clusters, small.pushOne, small.rsyncAll, large.pushOne)
 	if err != nil {
 		return err
 	}
