@@ -84,6 +84,9 @@ func (d *Draft) correctFailed(ctx context.Context) error {
 	}
 	changed := lists.Set(pathsOf(d.changed()))
 	for _, failed := range d.set.History.FindAll(lists.Unique(numbers)) {
+		if failed.IsWithdrawn(baseline.End) {
+			continue // The nodes have yet to notice that.
+		}
 		isCorrected := failed.Kind == queue.RevisionPush && d.Targets.Cover(failed.Targets) &&
 			slices.ContainsFunc(failed.Changed(), func(path string) bool { return changed[path] })
 		if isCorrected {

@@ -164,6 +164,9 @@ func (r *receiver) newestTarget() uint64 {
 	own := r.set.History.Find(r.Op.Seq)
 	mayRoll := r.isNew() || own != nil && own.Targets.Rolling > 0
 	target := r.ownTarget()
+	if own != nil && (own.IsCancelled || own.Passed[r.mark.Server] != "") {
+		return target // That has happened since the attempt began, and nothing is left to remedy.
+	}
 	for _, entry := range r.entriesUpTo(baseline.End) {
 		if entry.Seq <= target {
 			continue
