@@ -185,13 +185,27 @@ func (h *History) RowsOf(isWanted func(path string) bool) map[string][]Row {
 	return rows
 }
 
+// Untracked returns the paths that were ever untracked for all servers.
+func (h *History) Untracked() host.PathSet {
+	paths := host.PathSet{}
+	for _, entry := range h.Entries {
+		for _, path := range entry.Untracked {
+			paths[path] = paths[path] || !entry.IsCancelled
+		}
+	}
+	return paths
+}
+
 // Expectations has the versions that commands have made on the manager, by path. Each list is in order.
 type Expectations map[string][]Row
 
-// Expectations returns those of all entries.
-func (h *History) Expectations() Expectations {
+// Expectations returns those from an epoch on. The manager of a later epoch may have missed the earlier commands.
+func (h *History) Expectations(epoch uint64) Expectations {
 	expected := Expectations{}
 	for _, entry := range h.Entries {
+		if entry.Epoch < epoch {
+			continue
+		}
 		for i := range entry.Expected {
 			version := &entry.Expected[i]
 			expected[version.Path] = append(expected[version.Path], Row{version, entry})

@@ -27,13 +27,14 @@ type model struct {
 	excepted map[*server]map[string]bool
 
 	afterRun disk // the versions that a command has given all servers since their last push
+	thisRun  disk // those of them since the last takeover or rollback
 	held     disk // the manager's versions that already differed when it took over
 }
 
 // RunWithModel runs such a history on the cluster of the manager at $M and the nodes at $W1 and $W2.
 func RunWithModel(ts *testscript.TestScript, seed uint64, steps int, cluster Cluster) {
 	m := &model{
-		history: newHistory(ts, seed, cluster), pushed: disk{}, afterRun: disk{}, held: disk{},
+		history: newHistory(ts, seed, cluster), pushed: disk{}, afterRun: disk{}, thisRun: disk{}, held: disk{},
 		disks: map[*server]disk{}, excepted: map[*server]map[string]bool{},
 	}
 	m.addServer(ts.Getenv("W2"))
@@ -101,7 +102,7 @@ func (m *model) runEdit(path string) {
 		m.held[path] = text
 	} else {
 		delete(m.held, path)
-		m.afterRun[path] = text
+		m.afterRun[path], m.thisRun[path] = text, text
 	}
 	for _, s := range m.servers {
 		m.disks[s][path] = text
@@ -129,7 +130,7 @@ func (m *model) edits() (paths []string) {
 // conflicts reports whether a node has changed a file that the manager has changed too.
 func (m *model) conflicts(s *server, path string) bool {
 	has := m.disks[s][path]
-	afterRun, hasRun := m.afterRun[path]
+	afterRun, hasRun := m.thisRun[path]
 	return !m.excepted[s][path] && has != m.pushed[path] && has != m.disks[m.manager][path] && !(hasRun && has == afterRun)
 }
 
@@ -173,6 +174,7 @@ func (m *model) overwrite(path string) {
 func (m *model) deliver(path string) {
 	if m.pushed[path] != m.disks[m.manager][path] {
 		delete(m.afterRun, path)
+		delete(m.thisRun, path)
 		delete(m.held, path)
 	}
 	m.pushed[path] = m.disks[m.manager][path]
@@ -212,6 +214,7 @@ func (m *model) rollBack() {
 	files := maps.Clone(m.disks[m.manager])
 	m.cluster.RollBack(func() {
 		m.runEdit(modelled[2])
+		m.must("wait")
 		files[modelled[2]] = m.disks[m.manager][modelled[2]]
 		before := maps.Clone(m.pushed)
 		for _, path := range modelled[:2] {
@@ -231,7 +234,7 @@ func (m *model) rollBack() {
 }
 
 func (m *model) holdDifferences() {
-	m.held = disk{}
+	m.held, m.thisRun = disk{}, disk{}
 	for _, path := range modelled {
 		own := m.disks[m.manager][path]
 		if afterRun, hasRun := m.afterRun[path]; own != m.pushed[path] && !(hasRun && own == afterRun) {

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/rogpeppe/go-internal/testscript"
@@ -56,6 +57,8 @@ type history struct {
 	pushes  []string  // their numbers
 	step    int
 
+	failedOver int // the step of the last failover, or 0
+
 	baseline []string // the tokens of the commands that a new node runs
 }
 
@@ -82,9 +85,30 @@ func Run(ts *testscript.TestScript, seed uint64, steps int, cluster Cluster) {
 func (h *history) checkSeen() {
 	h.must("add", "--wait", "--", look)
 	for _, s := range h.servers[1:] {
-		if !s.wasManager && h.Exec("diff", "-u", h.oldest()+"/seen", s.root+"/seen") != nil {
+		switch {
+		case s.wasManager:
+		case s.failedOver > 0:
+			h.checkSeenSince(s)
+		case h.Exec("diff", "-u", h.oldest()+"/seen", s.root+"/seen") != nil:
 			h.Fatalf("seed %d: %s differs from the oldest node", h.seed, s)
 		}
+	}
+}
+
+// checkSeenSince is checkSeen for a node that has joined after a failover. Older contents may have been lost with the
+// manager, and the newest then stand in for them.
+func (h *history) checkSeenSince(s *server) {
+	seen := strings.Split(h.ReadFile(s.root+"/seen"), "\n")
+	for line := range strings.SplitSeq(h.ReadFile(h.oldest()+"/seen"), "\n") {
+		_, number, _ := strings.CutLast(line, "good")
+		if step, err := strconv.Atoi(strings.TrimSpace(number)); err != nil || step <= s.failedOver {
+			continue
+		}
+		at := slices.Index(seen, line)
+		if at < 0 {
+			h.Fatalf("seed %d: unlike the oldest node, %s has not seen %s", h.seed, s, line)
+		}
+		seen = seen[at+1:]
 	}
 }
 

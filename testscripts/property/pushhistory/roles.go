@@ -26,6 +26,7 @@ const keys = "/etc/keys"
 type server struct {
 	root       string
 	wasManager bool
+	failedOver int               // the step of the last failover before it joined, or 0
 	meant      []string          // the tokens of the commands for it
 	unpushed   map[string]string // how its files differed from the oldest node's whenever it stopped being the manager
 }
@@ -66,7 +67,7 @@ func RunWithRoles(ts *testscript.TestScript, seed uint64, steps int, cluster Clu
 }
 
 func (h *history) addServer(root string) {
-	h.servers = append(h.servers, &server{root: root, meant: slices.Clone(h.baseline)})
+	h.servers = append(h.servers, &server{root: root, failedOver: h.failedOver, meant: slices.Clone(h.baseline)})
 }
 
 // queueCommand queues a command of a random kind, and notes the servers that it is meant for.
@@ -130,7 +131,10 @@ func (h *history) pickSuccessor() *server {
 
 func (h *history) switchOver() { h.changeManager("switchover", h.cluster.SwitchOver) }
 
-func (h *history) failOver() { h.changeManager("failover", h.cluster.FailOver) }
+func (h *history) failOver() {
+	h.failedOver = h.step
+	h.changeManager("failover", h.cluster.FailOver)
+}
 
 func (h *history) changeManager(kind string, promote func(root string)) {
 	former, successor := h.manager, h.pickSuccessor()

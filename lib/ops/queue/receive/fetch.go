@@ -22,7 +22,9 @@ func (p *plan) fill(ctx context.Context) error {
 	for path, version := range p.versions {
 		switch newest := p.set.Version(path); {
 		case newest.Kind == queue.ItemFile:
-			p.versions[path] = newest
+			file := p.files[path]
+			file.Item = *newest // with its mode, since it may be a secret by now
+			p.versions[path], p.files[path] = newest, file
 		case p.state.Files[path].Entry.IsOneOff:
 			p.versions[path] = version
 		default: // It is deleted or untracked by now.

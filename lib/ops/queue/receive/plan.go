@@ -34,7 +34,8 @@ type plan struct {
 	wanted     map[string]insistence
 	rows       map[string][]baseline.Row // of the wanted paths
 	expected   baseline.Expectations
-	rules      queue.Rules // whose commands run
+	untracked  host.PathSet // at any time
+	rules      queue.Rules  // whose commands run
 	swept      host.PathSet
 	hasSecrets bool
 
@@ -215,7 +216,11 @@ type sight struct {
 // decide looks at each wanted path, and sorts it into the files, the conflicts and the drifted ones.
 func (p *plan) decide(ctx context.Context) error {
 	p.rows = p.set.History.RowsOf(func(path string) bool { return p.wanted[path] != 0 })
-	p.expected = p.set.History.Expectations()
+	epoch := p.set.Head.Epoch
+	if last := p.set.History.Find(p.target); last != nil {
+		epoch = min(epoch, last.Epoch)
+	}
+	p.expected, p.untracked = p.set.History.Expectations(epoch), p.set.History.Untracked()
 	var changedHere []*sight
 	for _, path := range slices.Sorted(maps.Keys(p.wanted)) {
 		at, err := p.look(ctx, path)
@@ -261,8 +266,8 @@ func (p *plan) look(ctx context.Context, path string) (at *sight, err error) {
 	if _, isRestored := p.files[path]; isRestored || !has || row.Kind == queue.ItemParent || p.isExcepted(path) {
 		return nil, nil
 	}
-	if row.Entry.Seq < p.mark.Start && !p.set.Rules.Tracks(path) {
-		return nil, nil // It was untracked later.
+	if row.Entry.Seq < p.mark.Start && !p.set.Rules.Tracks(path) && p.untracked.Covers(path) {
+		return nil, nil
 	}
 	at = &sight{version: row.Item, own: install.Found{Item: queue.Gone(path)}}
 	if !p.cleared.Covers(queue.Parent(path)) {

@@ -110,7 +110,18 @@ func Sync(ctx context.Context, server *local.Server, d Delivery) error {
 			return err
 		}
 	}
-	return r.sync(ctx)
+	for {
+		failure := r.sync(ctx)
+		if failure == nil || ctx.Err() != nil {
+			return failure
+		}
+		// The manager only has those nodes try again that are halted when it queues a push.
+		tried := r.set.History.Last(baseline.End)
+		if err := r.load(ctx); err != nil || r.newestTarget() <= tried {
+			return failure
+		}
+		r.IsFirstAttempt = false
+	}
 }
 
 // sync installs the entry's own state of the files. If that fails, a later push may have the remedy, so it also tries the

@@ -91,7 +91,7 @@ func (w *DriftWatcher) describe(look *survey, through uint64) []condition.Condit
 		}
 	}
 	var drifted, lacked []string
-	expected := history.Expectations()
+	expected := history.Expectations(w.set.Head.Epoch)
 	for _, version := range look.differing {
 		if w.set.Notes.CauseOf(&version) == Generated || !w.set.Rules.Tracks(version.Path) {
 			continue

@@ -181,11 +181,16 @@ func (s *Set) Review(ctx context.Context) (isDone bool, err error) {
 	})
 }
 
-// withoutRunResults leaves out the versions that the last command to change them has made on the manager of that time.
+// withoutRunResults leaves out the versions that a command has made, unless another command or a push has followed.
 func (s *Set) withoutRunResults(versions []queue.Item) []queue.Item {
-	expected := s.History.Expectations()
+	expected := s.History.Expectations(0)
+	pushed := s.History.RowsOf(func(path string) bool { return expected[path] != nil })
 	return slices.DeleteFunc(versions, func(version queue.Item) bool {
-		rows := expected.Since(version.Path, s.Files[version.Path])
+		var lastPush baseline.Row
+		if rows := pushed[version.Path]; rows != nil {
+			lastPush = rows[len(rows)-1]
+		}
+		rows := expected.Since(version.Path, lastPush)
 		return len(rows) > 0 && rows[len(rows)-1].Matches(&version)
 	})
 }
