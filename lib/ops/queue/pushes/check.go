@@ -6,7 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/cluster"
 	"iwx/lib/converge/storage/squash"
+	"iwx/lib/ops/queue/entries"
 	"iwx/lib/ops/queue/receive"
 	"iwx/lib/ops/queue/tracked"
 	"iwx/lib/queue"
@@ -16,6 +18,7 @@ import (
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
+	"iwx/lib/sys/wait"
 )
 
 // conflictLimit is the time that a node has to name its conflicts. One that takes longer halts at them instead.
@@ -103,11 +106,15 @@ func (d *Draft) checkConflicts(ctx context.Context) error {
 	if !slices.ContainsFunc(d.changed(), mayConflict) || !d.Server.QueueDaemon().Runs() {
 		return nil
 	}
+	current, err := d.awaitCurrent(ctx)
+	if err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(ctx, conflictLimit)
 	defer cancel()
 	var paths, nodes []string
 	proposal := receive.Proposal{Revision: d.Revision.Command().Stdin}
-	for _, answer := range preview(ctx, d.Server, lists.Filter(d.Nodes, d.isCurrent), proposal) {
+	for _, answer := range preview(ctx, d.Server, current, proposal) {
 		if answer.Conflicts != nil {
 			paths, nodes = append(paths, answer.Conflicts...), append(nodes, answer.Node)
 		}
@@ -116,13 +123,33 @@ func (d *Draft) checkConflicts(ctx context.Context) error {
 		return nil
 	}
 	paths = tracked.Outermost(paths)
-	err := fault.New(fault.Failed, "nothing was pushed, since %s has also changed on %s", tracked.QuoteAll(paths), human.JoinAtMost(nodes, 12))
+	err = fault.New(fault.Failed, "nothing was pushed, since %s has also changed on %s", tracked.QuoteAll(paths), human.JoinAtMost(nodes, 12))
 	overwrite := tracked.OverwriteCommand(d.rules, d.isOnManager, paths)
 	if d.Revision.IsOneOff {
 		overwrite = "add --overwrite"
 	}
 	return fault.Hint(err, "to see the differences, repeat this push with --diff\nto decide for the manager's version: %s\n"+
 		"to let the nodes keep theirs: iwx-queue untrack -n %s %s\nthen repeat this push", overwrite, strings.Join(nodes, ","), tracked.Arguments(paths))
+}
+
+// awaitCurrent returns the push's nodes that have run the last one. It gives those a second that are about to, so that
+// pushes in a row are checked like any other.
+func (d *Draft) awaitCurrent(ctx context.Context) ([]cluster.Node, error) {
+	nodes, ids := d.Nodes, lists.Set(lists.Map(d.Nodes, entries.NodeID))
+	isAboutTo := func(n cluster.Node) bool {
+		return !d.isCurrent(n) && (n.QueueState() == cluster.StateReplaying || n.QueueState() == cluster.StateCurrent)
+	}
+	for waited := wait.Stopwatch(); slices.ContainsFunc(nodes, isAboutTo) && waited() < time.Second; {
+		if err := wait.Sleep(ctx, 20*time.Millisecond); err != nil {
+			return nil, err
+		}
+		members, err := d.Server.Store.Statuses(ctx)
+		if err != nil {
+			return nil, err
+		}
+		nodes = lists.Filter(members, func(n cluster.Node) bool { return ids[n.ID] })
+	}
+	return lists.Filter(nodes, d.isCurrent), nil
 }
 
 func (d *Draft) isOnManager(path string) bool { return d.scan.Files[path] != nil }

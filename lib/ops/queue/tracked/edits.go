@@ -2,6 +2,7 @@ package tracked
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"iwx/lib/local"
@@ -177,6 +178,7 @@ func (s *Set) Review(ctx context.Context) (isDone bool, err error) {
 			return // Another process has been faster, and later changes are edits.
 		}
 		notes.Epoch = epoch
+		maps.DeleteFunc(notes.Files, func(_ string, note Note) bool { return note.Cause == Inherited }) // in earlier epochs
 		notes.inherit(differing)
 	})
 }
