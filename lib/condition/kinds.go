@@ -38,15 +38,17 @@ const (
 const (
 	KindAddresses = "addresses"  // the published addresses are private
 	KindFirewall  = "firewall"   // iwx's firewall is off on a public network
-	KindUFW       = "ufw"        // ufw blocks ports that the cluster needs
+	KindUFW       = "ufw"        // ufw blocks ports that the cluster needs, or restricts the visitors of the port that the item names
 	KindProxies   = "lb.proxies" // that setting has no effect
 	KindEngine    = "engine"     // IPVS or HAProxy is not configured as it should be
 	KindPool      = "pool"       // a policy, or one server in its pool
 	KindPath      = "path"       // whether the network carries direct routing
 	KindSelfTest  = "self-test"  // a server cannot serve iwx's test page
 
-	KindClientAddress = "client address" // all visitors of a service appear as the balancer
-	KindVirtualHost   = "virtual host"   // it behaves differently behind the balancer
+	KindNFTables      = "nftables"         // its configuration file deletes iwx's tables
+	KindConnections   = "connection table" // that of the kernel is nearly full
+	KindClientAddress = "client address"   // all visitors of a service appear as the balancer
+	KindVirtualHost   = "virtual host"     // it behaves differently behind the balancer
 )
 
 // Sites.

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
@@ -16,6 +17,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/conf"
+	"iwx/lib/sys/lists"
 )
 
 // This file has the items by which the services of a server learn the addresses of their clients behind a proxy.
@@ -63,7 +65,14 @@ func (c *Cluster) addRelay(profile *items, id string, addr netip.Addr) {
 	if len(services) == 0 || !addr.IsValid() {
 		return
 	}
-	spec := relay.Spec{Addr: addr, Ports: lb.Ports(services)}
+	spec := relay.Spec{Addr: addr, Ports: lb.Ports(services), FollowsUFW: c.Config.LB.FollowUFW, Cluster: c.admitted()}
+	others := lists.Map(c.Members, func(n cluster.Registration) netip.Addr { return n.Address })
+	for _, other := range append([]netip.Addr{c.ownAddress()}, others...) {
+		if other.IsValid() && other != addr && other.Is4() == addr.Is4() {
+			spec.ProbeFrom = other
+			break
+		}
+	}
 	spec.BothFamilies = c.hasPolicy(func(p *lb.Policy) bool { return p.VIP.Is4() != addr.Is4() })
 	if c.Balancing.External {
 		spec.Proxies = c.balancers()

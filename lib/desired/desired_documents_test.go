@@ -150,8 +150,9 @@ func TestClients(t *testing.T) {
 		trust   = `client-address http {"balancers":` + manager + `}`
 		proxies = `client-address http {"balancers":["198.51.100.0/24"]}`
 	)
+	const others = `,"probe_from":"192.0.2.9","cluster":["192.0.2.9/32","192.0.2.10/32","192.0.2.11/32","192.0.2.12/32"`
 	relay := func(port string) string {
-		return `relay clients {"addr":"192.0.2.11","ports":[` + port + `],"managers":` + manager + `}`
+		return `relay clients {"addr":"192.0.2.11","ports":[` + port + `],"managers":` + manager + others + `]}`
 	}
 	web := policy("http", 80, nil)
 	moved := policy("http", 80, func(p *lb.Policy) { p.ServerPort = 8080 })
@@ -175,7 +176,8 @@ func TestClients(t *testing.T) {
 		{"turned off", haproxy(web), "", func(c *desired.Cluster) { c.Config.LB.ClientAddress = false }},
 		{"somebody else balances", lb.Setup{Engine: "haproxy", External: true, Policies: []lb.Policy{web}}, "", nil},
 		{"and is believed", lb.Setup{Engine: "ipvs", External: true, Policies: []lb.Policy{web}},
-			`relay clients {"addr":"192.0.2.11","ports":[80],"proxies":["198.51.100.0/24"]}` + "\n" + proxies, hasProxies},
+			`relay clients {"addr":"192.0.2.11","ports":[80],"proxies":["198.51.100.0/24"]` + others + `,"198.51.100.0/24"]}` +
+				"\n" + proxies, hasProxies},
 	}
 	for _, tt := range tests {
 		c := shop(t, 2)

@@ -67,7 +67,7 @@ func (v *View) Desired() (Table, []ServiceReport) {
 			if v.Setup.External && m.draining {
 				v.reportExternalDrain(p, m, &r)
 			}
-			r.BlockedPort = pool.blockedPort(m)
+			r.BlockedPort, r.ListensAt = pool.blockedPort(m), m.listensElsewhere(p)
 			r.Pending = !v.Setup.External && v.Actual != nil && r.Weight == 0 && servers[r.Addr].Weight > 0
 			reports[i].Members[j] = r
 		}
@@ -96,6 +96,7 @@ type member struct {
 	selfTest   Block
 	grade      grade
 	incomplete bool   // Server.Broken or Outdated applies, or it is leaving, so it can still finish its open connections
+	isPaused   bool   // see mayBePaused
 	barred     bool   // it may not be added yet, or cannot be reached
 	reason     string // why it should get no new connections although its checks pass
 	weight     int    // by the policy
@@ -135,6 +136,9 @@ func (m *member) eligible() bool { return m.wanted() && !m.barred && m.grade < d
 // resets them. Only a server that does not answer at all is taken out, so that its
 // connections do not hang.
 func (m *member) stays() bool {
+	if m.isPaused && m.in && !m.barred {
+		return true
+	}
 	answers := m.verdict.Last.Outcome != health.TimedOut && m.verdict.Last.Outcome != health.Unreachable
 	works := m.verdict.State != health.Down && m.Unfit == "" && !m.selfTest.Evict
 	return !m.barred && (works || m.eligible() && !m.avoided || m.in && answers && (!m.wanted() || m.incomplete && m.grade < dead))
@@ -176,6 +180,7 @@ func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
 	if m.verdict.State == health.Down && m.verdict.Last.Silent() && m.reason == m.selfTest.Reason {
 		m.reason = "" // The last self-test of a dead server must not hide that it is dead.
 	}
+	m.isPaused = !p.OneServer && m.mayBePaused(p, v.Now) // Two servers must not have one mailbox open.
 	m.had, m.in = v.Actual[p.Key()].Servers[m.used.addr]
 	block, blocked := s.Blocked[Path{p.VIP, f}]
 	relayFault := s.relayFault(m.used)
@@ -198,6 +203,37 @@ func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
 		m.grade = max(m.grade, suspect)
 	}
 	return m
+}
+
+// pauseLimit is how long a server may take no new connections before it counts as dead. The reload of a firewall takes a
+// second or two.
+const pauseLimit = 5 * time.Second
+
+// mayBePaused reports whether the member has just stopped taking new connections, and is not known to be dead or hung.
+func (m *member) mayBePaused(p *Policy, now time.Time) bool {
+	if m.verdict.State != health.Down || m.verdict.Since.IsZero() || now.Sub(m.verdict.Since) >= pauseLimit {
+		return false
+	}
+	if m.Pulse != nil && slices.Contains(m.Pulse.Stalled, p.ServerPort) {
+		return false
+	}
+	isRejected := m.verdict.Last.Outcome == health.Refused && m.Pulse != nil && m.Pulse.ListensAt(m.used.addr) &&
+		m.Pulse.ListensAt(netip.AddrPortFrom(m.used.addr.Addr(), p.ServerPort))
+	return isRejected || m.verdict.Last.Silent()
+}
+
+// listensElsewhere returns the address at which a refusing member's service listens instead of the one in use, if any.
+func (m *member) listensElsewhere(p *Policy) netip.AddrPort {
+	wanted := netip.AddrPortFrom(m.used.addr.Addr(), p.ServerPort)
+	if m.verdict.Last.Outcome != health.Refused || m.Pulse == nil || m.Pulse.ListensAt(wanted) {
+		return netip.AddrPort{}
+	}
+	for _, at := range m.Pulse.Listening {
+		if at.Port() == p.ServerPort && !at.Addr().IsUnspecified() {
+			return at
+		}
+	}
+	return netip.AddrPort{}
 }
 
 // preferHealthiest marks the members as avoided that are less healthy than another member or the fallback.

@@ -351,7 +351,7 @@ func TestDrainedThatFails(t *testing.T) {
 		p := &v.Setup.Policies[0]
 		addr := v.Servers[2].destination(p, Direct).addr
 		v.Verdicts[TargetID(p.Key(), v.Servers[2].ID, addr)] = health.Verdict{
-			State: health.Down, Since: epoch, Hard: tt.word.Hard(), Last: health.Result{Outcome: tt.word},
+			State: health.Down, Since: epoch.Add(-pauseLimit), Hard: tt.word.Hard(), Last: health.Result{Outcome: tt.word},
 		}
 		if !tt.had {
 			delete(v.Actual[p.Key()].Servers, addr)

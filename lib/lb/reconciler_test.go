@@ -200,6 +200,48 @@ func TestReconcilerFollowsVerdictsAtOnce(t *testing.T) {
 	})
 }
 
+// A server that takes no new connections keeps its open ones for a moment, unless it is known to be dead or hung.
+func TestReconcilerSparesAPause(t *testing.T) {
+	listening := []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:80")}
+	for name, test := range map[string]struct {
+		outcome   health.Outcome
+		pulse     *health.Pulse
+		oneServer bool
+		isSpared  bool
+	}{
+		"dropped":    {outcome: health.Unreachable, isSpared: true},
+		"rejected":   {outcome: health.Refused, pulse: &health.Pulse{Listening: listening}, isSpared: true},
+		"killed":     {outcome: health.Refused, pulse: &health.Pulse{}},
+		"hung":       {outcome: health.TimedOut, pulse: &health.Pulse{Listening: listening}},
+		"stalled":    {outcome: health.Unreachable, pulse: &health.Pulse{Listening: listening, Stalled: []uint16{80}}},
+		"one server": {outcome: health.Unreachable, oneServer: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, scene(1).tell("uu"))
+			r.change(func(v *View) {
+				v.Servers[1].Pulse, v.Setup.Policies[0].OneServer = test.pulse, test.oneServer
+				verdict(1, health.Verdict{State: health.Down, Since: time.Now(), Hard: test.outcome.Hard(), Last: health.Result{Outcome: test.outcome}})(v)
+			})
+			if test.isSpared {
+				r.expect("10.0.0.1=100 10.0.0.2=0")
+				time.Sleep(pauseLimit - time.Second)
+				r.engine.set(func() {
+					if r.engine.ended != nil {
+						t.Errorf("%s: ended %v too early", name, r.engine.ended)
+					}
+				})
+				time.Sleep(time.Second + observeEvery)
+			}
+			r.expect("10.0.0.1=100")
+			r.engine.set(func() {
+				if !slices.Equal(r.engine.ended, []string{"10.0.0.2:80"}) {
+					t.Errorf("%s: ended %v", name, r.engine.ended)
+				}
+			})
+		})
+	}
+}
+
 // A web server that keeps failing loses the connections that clients keep open, unless it is drained or still needed.
 func TestReconcilerEndsKeptConnections(t *testing.T) {
 	failed := health.Verdict{State: health.Down, Last: health.Result{Outcome: health.Failed}}

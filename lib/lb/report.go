@@ -61,7 +61,8 @@ type MemberReport struct {
 	Other              int            `json:"other"`
 	Total              uint64         `json:"total,omitempty"` // see Sessions
 
-	BlockedPort BlockedPort `json:"blocked_port,omitzero"`
+	BlockedPort BlockedPort    `json:"blocked_port,omitzero"`
+	ListensAt   netip.AddrPort `json:"listens_at,omitzero"` // of a service that refuses connections, since it has another address
 
 	// These describe a drain behind an external balancer.
 	Unnoticed bool `json:"unnoticed,omitempty"` // the balancer may not have seen it yet

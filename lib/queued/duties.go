@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"iwx/lib/condition"
+	"iwx/lib/converge/firewall"
 	"iwx/lib/converge/storage"
 	"iwx/lib/database"
 	"iwx/lib/database/replication"
@@ -238,11 +239,13 @@ func (d *daemonBase) machineDuties() []daemon.Member {
 		}
 		return vip.Of(saved.Desired.Document), nil
 	}}
-	watchRules := func(ctx context.Context) error { return relayhost.Watch(ctx, d.keeper.Desired) }
+	watchRules := func(ctx context.Context) error {
+		return firewall.Watch(ctx, log, func(ctx context.Context) { relayhost.Follow(ctx, d.keeper.Desired()) })
+	}
 	return []daemon.Member{
 		duty("addresses", vips.Run),
-		d.while("relay rules", d.hasRelay, func(ctx context.Context) error {
-			return daemon.Repeat(ctx, log, "cannot watch the relay's rules", eachSecond, watchRules)
+		duty("firewall rules", func(ctx context.Context) error {
+			return daemon.Repeat(ctx, log, "cannot watch the firewall rules", eachSecond, watchRules)
 		}),
 		duty("ballast", reserve.Ballast{Dir: s.Reserve, Log: log}.Run),
 	}

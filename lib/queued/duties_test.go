@@ -22,7 +22,6 @@ import (
 	"iwx/lib/condition"
 	"iwx/lib/condition/board"
 	"iwx/lib/converge"
-	"iwx/lib/lb/relay"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailitem"
 	"iwx/lib/nodestatus"
@@ -69,7 +68,6 @@ func trials() map[string]trial {
 		"query limit":     after(setDatabaseServer, failRounds),
 		"mail guard":      after(addMail, failRounds),
 		"readiness":       after(addEndpoint, failRounds),
-		"relay rules":     after(addRelay, failRounds),
 		"failover":        after(becomeWitness, failRounds),
 		"watch":           after(serveState, failRounds),
 		"first backup":    after(requestBackup, failRounds),
@@ -286,7 +284,6 @@ func (d *testDaemon) setProfile(t *testing.T, kind string, spec any) {
 }
 
 func addMail(t *testing.T, d *testDaemon)        { d.setProfile(t, mailitem.Kind, struct{}{}) }
-func addRelay(t *testing.T, d *testDaemon)       { d.setProfile(t, relay.Kind, struct{}{}) }
 func addUnknownItem(t *testing.T, d *testDaemon) { d.setProfile(t, "unknown", struct{}{}) }
 
 func addSite(t *testing.T, d *testDaemon) {

@@ -12,7 +12,6 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/lb"
 	"iwx/lib/lb/endpoint"
-	"iwx/lib/lb/relay"
 	"iwx/lib/mail/mailitem"
 	"iwx/lib/ops/sites/sitehost"
 	"iwx/lib/site/ownphp"
@@ -42,7 +41,6 @@ func (d *daemonBase) hasSelfTest() bool {
 }
 func (d *daemonBase) hasEndpoint() bool    { return endpoint.Files(d.Health).Wanted() }
 func (d *daemonBase) hasDatabases() bool   { return d.LatestConfig().Database.Server != "" }
-func (d *daemonBase) hasRelay() bool       { return d.hasItem(relay.Kind) }
 func (d *daemonBase) isStandby() bool      { return d.hasItem(standby.Kind) }
 func (d *daemonBase) hasFenceToTest() bool { return failover.Of(d.keeper.Desired()).Fence.Test != "" }
 

@@ -65,6 +65,7 @@ func (d *daemonBase) commonWatchers(arrivals func() []netip.AddrPort, switching 
 		{"state database", always, daemon.Every(daemon.SafetyNet).OnError(time.Minute), (&status.DamageWatcher{Server: s}).Find},
 		{"panics", always, daemon.Every(2 * time.Second), status.PanicWatcher{Server: s, Own: d.panics}.Find},
 		{"disks", always, daemon.Every(2 * time.Second), status.DiskWatcher{Server: s}.Find},
+		{"firewalls", always, daemon.Every(5 * time.Second), status.FirewallWatcher{Server: s, Profile: d.keeper.Desired}.Find},
 		{"web server", d.hasSites, eachSecond, (&upkeep.WebWatcher{Server: s}).Find},
 		{"virtual hosts", isBalanced, eachSecond, (&upkeep.BlockWatcher{Server: s, Arrivals: arrivals}).Find},
 	}

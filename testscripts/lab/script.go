@@ -205,7 +205,8 @@ func (s *session) setup(env *testscript.Env) error {
 	env.Setenv("MANUAL", filepath.Join(browser, "../../../man"))
 	env.Setenv("METER", filepath.Join(browser, "../../lab/meter")) // a Perl program that says what each unit costs
 	env.Setenv("QUORUM", fmt.Sprint(clusterNet, quorum))
-	env.Setenv("SHARE", s.lab.share()) // which the servers see as /lab
+	env.Setenv("VISITORS", filepath.Join(browser, "../visitors.py")) // keeps connections busy, and counts those that are lost
+	env.Setenv("SHARE", s.lab.share())                               // which the servers see as /lab
 	env.Setenv("CLIENT", clusterNet+clientHost)
 	env.Setenv("VIP", clusterNet+virtual)
 	env.Setenv("PHP", releases()[s.lab.system].PHP)

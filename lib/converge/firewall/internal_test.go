@@ -3,11 +3,8 @@ package firewall
 import (
 	"errors"
 	"net/netip"
-	"runtime"
 	"strings"
 	"testing"
-
-	"golang.org/x/sys/unix"
 
 	"iwx/lib/converge"
 	"iwx/lib/sys/command"
@@ -18,10 +15,7 @@ import (
 func TestApplier(t *testing.T) {
 	testenv.NeedRoot(t)
 	testenv.Need(t, "nft")
-	runtime.LockOSThread() // the thread ends with the test, and its namespace with it
-	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-		t.Fatal(err)
-	}
+	testenv.OwnNetwork(t)
 	ctx, a := t.Context(), Applier{}
 	var item converge.Item
 	for _, allow := range []string{"10.0.0.11/32", "2001:db8::/64"} {
@@ -45,23 +39,20 @@ func TestApplier(t *testing.T) {
 func TestHas(t *testing.T) {
 	testenv.NeedRoot(t)
 	testenv.Need(t, "nft")
-	runtime.LockOSThread() // The thread ends with the test, and its namespace with it.
-	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-		t.Fatal(err)
-	}
+	testenv.OwnNetwork(t)
 	chains, others := Chain("filter", "input", 0, "tcp dport 1 drop\n"), Chain("filter", "input", 0, "tcp dport 2 drop\n")
 	for _, table := range []Table{Internal, Diverted, Direct, Banned} {
 		for _, loss := range []string{"flush ruleset", "flush table inet " + string(table), "delete table inet " + string(table)} {
 			if err := errors.Join(Table("other").Put(t.Context(), others), table.Put(t.Context(), chains)); err != nil {
 				t.Fatal(err)
 			}
-			if !table.Has(chains) || table.Has(others) || table.Has("") || !table.HasRules("filter_input_0") || table.HasRules("out") {
+			if !table.Has(chains) || table.Has(others) || table.Has("") {
 				t.Errorf("%s is not recognized", table)
 			}
 			if _, err := command.Run(t.Context(), "nft", loss); err != nil {
 				t.Fatal(err)
 			}
-			if table.Has(chains) || table.HasRules("filter_input_0") {
+			if table.Has(chains) {
 				t.Errorf("%s is still found after %s", table, loss)
 			}
 			if isLeftEmpty := strings.HasPrefix(loss, "flush table"); table.Has("") == isLeftEmpty {
@@ -83,5 +74,32 @@ func TestHas(t *testing.T) {
 	}
 	if Banned.Has(chains) {
 		t.Error("the former rules are not noticed")
+	}
+}
+
+// TestSavedTables: a file that flushes the ruleset keeps the tables by the include, and Repair brings back only current ones.
+func TestSavedTables(t *testing.T) {
+	testenv.Need(t, "nft")
+	testenv.OwnNetwork(t)
+	ctx, reload := t.Context(), "flush ruleset\n"+IncludeLine+"\n"
+	bans := Bans{Ports: []uint16{80}, Networks: Networks{netip.MustParsePrefix("203.0.113.0/24")}}.chains()
+	chains := Chain("filter", "input", 0, "tcp dport 1 drop\n")
+	err := errors.Join(load(ctx, reload), Banned.Put(ctx, bans), Internal.Put(ctx, chains), Direct.Put(ctx, chains), Direct.Put(ctx, ""))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if Internal.Put(ctx, "nonsense") == nil {
+		t.Error("nft has accepted nonsense")
+	}
+	if err := load(ctx, reload); err != nil || !Banned.Has(bans) || !Internal.Has(chains) || !Direct.Has("") {
+		t.Errorf("the reload has changed the tables: %v", err)
+	}
+	if err := load(ctx, "flush ruleset"); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []int{2, 0} {
+		if repaired, err := Repair(ctx); err != nil || len(repaired) != want || !Banned.Has(bans) || !Direct.Has("") {
+			t.Errorf("repaired %v instead of %d tables: %v", repaired, want, err)
+		}
 	}
 }

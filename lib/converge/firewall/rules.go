@@ -23,9 +23,6 @@ func (t Table) rules(chain string) []string {
 	return askKernel(unix.NFT_MSG_GETRULE, netlink.Dump, names)
 }
 
-// HasRules reports whether a chain of the table exists, and is not empty.
-func (t Table) HasRules(chain string) bool { return len(t.rules(chain)) > 0 }
-
 // askKernel sends one request about the family inet, and returns the messages of the answer.
 func askKernel(request netlink.HeaderType, flags netlink.HeaderFlags, attributes *netlink.AttributeEncoder) (answers []string) {
 	encoded, err := attributes.Encode()

@@ -1,5 +1,5 @@
 // Package firewall manages iwx's own tables in nftables, nft(8), and reads the rules of ufw. It never changes another
-// program's rules.
+// program's rules, and only adds one line to nftables.conf.
 package firewall
 
 import (
@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"strings"
 
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 )
@@ -34,28 +35,61 @@ const (
 // revision returns the comment by which a version of the rules can be recognized.
 func revision(chains string) string { return fmt.Sprintf("%.8x", sha256.Sum256([]byte(chains))) }
 
-// Has reports whether the table has what Put wrote for these chains.
+// Has reports whether Put has been called with these chains, and the kernel still has them.
 func (t Table) Has(chains string) bool {
 	if chains == "" {
-		return !t.exists()
+		return !t.exists() && t.savedRevision() == ""
 	}
-	rules := t.rules("revision") // There are more if a saved ruleset has been loaded on top of the table.
-	return len(rules) == 1 && strings.Contains(rules[0], revision(chains))
+	wanted := revision(chains)
+	return t.savedRevision() == wanted && t.hasRevision(wanted)
 }
 
-// Put replaces the table's chains in one transaction, or deletes the table if there are none. Repeating it changes nothing.
+func (t Table) hasRevision(wanted string) bool {
+	rules := t.rules("revision") // There are more if a saved ruleset has been loaded on top of the table.
+	return len(rules) == 1 && strings.Contains(rules[0], wanted)
+}
+
+// Put replaces the table's chains in one transaction, or deletes the table if there are none. It saves them for Repair and
+// for reloads of nftables.conf. Repeating it changes nothing.
 func (t Table) Put(ctx context.Context, chains string) error {
 	if t.Has(chains) {
 		return nil
 	}
-	text := fmt.Sprintf("add table inet %s; delete table inet %[1]s\n", t)
-	if chains != "" {
-		text += fmt.Sprintf("table inet %s {\n%schain revision { return comment %q; }\n}\n", t, chains, revision(chains))
+	return fault.Wrap(t.put(ctx, chains), "nftables table %s", t)
+}
+
+func (t Table) put(ctx context.Context, chains string) error {
+	lock, err := lockSaved(ctx)
+	if err != nil {
+		return err
 	}
-	cmd := command.Clean(ctx, "nft", "-f", "-") // Bans do not fit into an argument.
+	defer lock.Close()
+	text := fmt.Sprintf("add table inet %s; delete table inet %[1]s\n", t)
+	if chains == "" {
+		if err := atomicfile.Remove(t.savedFile()); err != nil || !t.exists() {
+			return err
+		}
+		return load(ctx, text)
+	}
+	text += fmt.Sprintf("table inet %s {\n%schain revision { return comment %q; }\n}\n", t, chains, revision(chains))
+	// Only what the kernel has accepted is saved, since an error would make the administrator's reload fail.
+	if err := load(ctx, text); err != nil {
+		return err
+	}
+	return atomicfile.Write(t.savedFile(), []byte(revisionMark+revision(chains)+"\n"+text), 0o600)
+}
+
+// load runs commands of nft in one transaction.
+func load(ctx context.Context, text string, flags ...string) error {
+	cmd := command.Clean(ctx, "nft", append(flags, "-f", "-")...) // Bans do not fit into an argument.
 	cmd.Stdin = strings.NewReader(text)
 	_, err := command.Capture(cmd)
-	return fault.Wrap(Explain(err), "nftables table %s", t)
+	return Explain(err)
+}
+
+// Try fails if the kernel would refuse a table with these chains. It changes nothing.
+func Try(ctx context.Context, chains string) error {
+	return load(ctx, "table inet iwx-test {\n"+chains+"}\n", "--check")
 }
 
 // Explain adds the message of nft to its error.
@@ -94,16 +128,15 @@ func To(at netip.AddrPort) string {
 	return fmt.Sprintf("%s daddr %s tcp dport %d", Family(at.Addr()), at.Addr(), at.Port())
 }
 
+// BeforeDocker is the priority of iwx's rules that change a destination. Only the first such rule counts, and Docker and
+// iptables use -100.
+const BeforeDocker = -105
+
 // Opening matches the first packet of a TCP connection.
 const Opening = "tcp flags & (syn | ack) == syn"
 
 // CheckKernel fails if the kernel would refuse this package's tables. It changes nothing.
-func CheckKernel(ctx context.Context) error {
-	cmd := command.Clean(ctx, "nft", "--check", "-f", "-")
-	cmd.Stdin = strings.NewReader("table inet iwx-test {\n" + SMTP{UIDs: "1-2"}.chains() + "}\n")
-	_, err := command.Capture(cmd)
-	return Explain(err)
-}
+func CheckKernel(ctx context.Context) error { return Try(ctx, SMTP{UIDs: "1-2"}.chains()) }
 
 // Installed reports whether this server has nft, without which Put fails.
 func Installed() bool {

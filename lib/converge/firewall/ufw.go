@@ -21,6 +21,7 @@ type Admits func(port string, from netip.Addr) bool
 // ufwRule is a rule of ufw for incoming packets.
 type ufwRule struct {
 	allows       bool
+	limits       bool   // it only allows a few connections in a row
 	protocol     string // or "any"
 	ports        string // such as "80,8000:8010", or "any"
 	sourcePorts  string
@@ -43,6 +44,7 @@ func readUFW(sys string) (rules []ufwRule, isOn bool) {
 	for _, match := range ufwTuple().FindAllStringSubmatch(text, -1) {
 		rules = append(rules, ufwRule{
 			allows:       match[1] == "allow" || match[1] == "limit",
+			limits:       match[1] == "limit",
 			protocol:     match[2],
 			ports:        match[3],
 			destination:  ufwNetwork(match[4]),
@@ -82,8 +84,12 @@ func UFW(sys string) Admits {
 				return rule.allows
 			}
 		}
-		return strings.Contains(readEtc(sys, "default/ufw"), "\nDEFAULT_INPUT_POLICY=\"ACCEPT")
+		return acceptsByDefault(sys)
 	}
+}
+
+func acceptsByDefault(sys string) bool {
+	return strings.Contains(readEtc(sys, "default/ufw"), "\nDEFAULT_INPUT_POLICY=\"ACCEPT")
 }
 
 // isFor reports whether the rule applies to an address, as in Admits. A port that is open to a public network, such as a

@@ -1,7 +1,10 @@
 package firewall_test
 
 import (
+	"fmt"
+	"net/netip"
 	"os"
+	"strings"
 	"testing"
 	"testing/fstest"
 
@@ -42,6 +45,43 @@ ip saddr 198.51.100.4/32 ip daddr 192.0.2.2/32 tcp dport { 80,443 } tcp sport { 
 		}
 		if got := firewall.UFWBans(sys); got != test.want {
 			t.Errorf("%s: got\n%swant\n%s", name, got, test.want)
+		}
+	}
+}
+
+func TestUFWRestrictions(t *testing.T) {
+	const office = "allow tcp 993 0.0.0.0/0 any 198.51.100.0/24 in"
+	for name, test := range map[string]struct {
+		policy string
+		rules  []string
+		want   string
+	}{
+		"an office":              {"DROP", []string{office, "allow any any 0.0.0.0/0 any 203.0.113.9 in"}, "[198.51.100.0/24 203.0.113.9/32] false"},
+		"a private interface":    {"DROP", []string{office, "allow any any 0.0.0.0/0 any 0.0.0.0/0 in_eth1"}, "[198.51.100.0/24] false"},
+		"closed by a rule":       {"ACCEPT", []string{office, "deny tcp 993 0.0.0.0/0 any 0.0.0.0/0 in"}, "[198.51.100.0/24] false"},
+		"a limit":                {"DROP", []string{"limit tcp 993 0.0.0.0/0 any 0.0.0.0/0 in"}, "[] true"},
+		"open by default":        {"ACCEPT", []string{office}, ""},
+		"open to all too":        {"DROP", []string{office, "allow tcp 993 192.0.2.100 any 0.0.0.0/0 in"}, ""},
+		"only the cluster":       {"DROP", []string{"allow tcp 993 0.0.0.0/0 any 192.0.2.0/24 in"}, ""},
+		"only an administrator":  {"DROP", []string{"allow any any 0.0.0.0/0 any 203.0.113.9 in"}, ""},
+		"after the closing rule": {"DROP", []string{"deny tcp 993 0.0.0.0/0 any 0.0.0.0/0 in", office}, ""},
+		"another port":           {"DROP", []string{"allow tcp 22 0.0.0.0/0 any 198.51.100.0/24 in"}, ""},
+	} {
+		sys := t.TempDir()
+		err := os.CopyFS(sys, fstest.MapFS{
+			"etc/default/ufw":    {Data: []byte(`DEFAULT_INPUT_POLICY="` + test.policy + `"`)},
+			"etc/ufw/ufw.conf":   {Data: []byte("ENABLED=yes\n")},
+			"etc/ufw/user.rules": {Data: []byte("### tuple ### " + strings.Join(test.rules, "\n### tuple ### ") + "\n")},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := ""
+		for _, r := range firewall.UFWRestrictions(sys, []uint16{993}, []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}) {
+			got += fmt.Sprint(r.Only, " ", r.IsLimited)
+		}
+		if got != test.want {
+			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}
 	}
 }

@@ -26,21 +26,22 @@ func diversion(services lb.Table) string {
 			reveal += fmt.Sprintf("%s ct reply proto-src %d tcp dport set %[2]d\n", firewall.To(key), side.Port())
 		}
 	}
-	chains := firewall.Chain("nat", "prerouting", -100, divert) + firewall.Chain("nat", "output", -100, divert)
+	chains := firewall.Chain("nat", "prerouting", firewall.BeforeDocker, divert)
+	chains += firewall.Chain("nat", "output", firewall.BeforeDocker, divert)
 	for _, hook := range []string{"input", "output"} {
 		chains += firewall.Chain("filter", hook, -90, disguise) + firewall.Chain("filter", hook, 90, reveal)
 	}
 	return chains
 }
 
-// Divert makes the kernel's rules match the running HAProxy, as is needed after a boot or when something has flushed
-// them. It fails if the kernel cannot divert connections.
-func (e *Engine) Divert(ctx context.Context) error {
+// Divert makes the kernel's rules match the running HAProxy, as is needed after a boot. isKnown is false while HAProxy is
+// off or being reloaded. It fails if the kernel cannot divert connections.
+func (e *Engine) Divert(ctx context.Context) (isKnown bool, err error) {
 	e.changing.Lock()
 	defer e.changing.Unlock()
 	current, err := e.observe(ctx)
 	if err != nil || current.running && current.services == nil { // it is being reloaded
-		return err
+		return false, err
 	}
-	return firewall.Diverted.Put(ctx, diversion(current.services))
+	return current.running, firewall.Diverted.Put(ctx, diversion(current.services))
 }

@@ -141,7 +141,7 @@ func appendWithLength(message, value []byte) []byte {
 	return append(binary.BigEndian.AppendUint16(message, uint16(len(value))), value...)
 }
 
-// sendHeader sends the PROXY header. If that asks the relay, it fails unless a stranger can reach the service.
+// sendHeader sends the PROXY header. If that asks the relay, it fails unless that can reach the service.
 func (d *dialog) sendHeader() error {
 	if _, err := d.conn.Write(proxyHeader(d.conn, d.fields)); err != nil {
 		return d.failed(err)
@@ -164,7 +164,7 @@ func (d *dialog) sendHeader() error {
 	case Absent:
 		return &probeError{Refused, "connection refused"}
 	case Unanswered:
-		return &probeError{TimedOut, "its relay gets no answer for a visitor: the service is overloaded, or the server's firewall or routing drops it"}
+		return &probeError{TimedOut, "its relay gets no answer: the service is overloaded, or the server's firewall or routing drops the replies"}
 	}
 	return &probeError{Failed, "is not iwx's relay: it answered " + quote(string(answer))}
 }

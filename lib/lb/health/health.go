@@ -68,7 +68,7 @@ type Target struct {
 
 	// These are set if Addr is a port of package relay.
 	RelayKey  string // admits the check
-	AsksRelay bool   // the relay says first whether a stranger can reach the service
+	AsksRelay bool   // the relay says first whether it can reach the service
 	OnlyAsks  bool   // that is all, since the check only connects
 	Awaited   bool   // the relay has not been set up yet, so no result counts as the first
 }
@@ -76,7 +76,7 @@ type Target struct {
 // What iwx adds to version 2 of the PROXY protocol, between its balancer and its relay.
 const (
 	KeyField = 0x05 // has the cluster's key; PP2_TYPE_UNIQUE_ID is the only field that HAProxy 2.4 can fill in
-	AskField = 0xE0 // asks whether a stranger can reach the service; the value 1 asks for nothing else
+	AskField = 0xE0 // asks whether the relay can reach the service; the value 1 asks for nothing else
 
 	// The relay's answers, each a line before the service's own data.
 	Reachable  = "ok"

@@ -87,12 +87,12 @@ func (a *arrival) awaitHeader() {
 
 // connectAfterProbe serves a request that needs a probe first. It runs outside the loop, since that may take a while.
 //
-// A check keeps the manager's address, which the service may have to recognize. But that address passes firewalls that
-// stop visitors, and on the manager it needs no rules for its replies. So a check asks for a stranger's probe too.
+// A check asks for a probe, since it could not tell why its own connection has ended. On the manager, that connection also
+// needs no rules for its replies.
 func (a *arrival) connectAfterProbe(spec *Spec, asked request) error {
 	answer := health.Reachable
 	if asked.asks {
-		answer = answerFor(probe(a.port.service))
+		answer = answerFor(spec.probe(a.port.service))
 	}
 	chosen := spec.chooseRoute(asked.client, a.port.service)
 	a.port.loop.do(func() {

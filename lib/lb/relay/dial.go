@@ -27,7 +27,7 @@ func (s *Spec) chooseRoute(client, service netip.AddrPort) route {
 		return route{from: client, to: service}
 	case s.OneMachine():
 		return route{from: netip.AddrPortFrom(service.Addr(), 0), to: service}
-	case s.BothFamilies && !isAbsent(probe(standIn)):
+	case s.BothFamilies && !isAbsent(probeFrom(standIn.Addr(), standIn)):
 		return route{from: client, to: standIn}
 	}
 	return route{from: netip.AddrPortFrom(Substitute(client.Addr()), client.Port()), to: service}
@@ -53,7 +53,7 @@ func (r route) openWith(prepare func(fd int) error) (int, error) {
 	if err != nil {
 		return -1, err
 	}
-	err = errors.Join(prepare(fd), allowSource(fd, r.from.Addr()), sendAtOnce(fd))
+	err = errors.Join(prepare(fd), allowSource(fd, r.from.Addr()), prepareForService(fd))
 	if err == nil {
 		err = unix.Bind(fd, toKernel(r.from))
 	}
@@ -67,13 +67,19 @@ func (r route) openWith(prepare func(fd int) error) (int, error) {
 	return fd, nil
 }
 
-// probe finds out whether a stranger can reach a service, and so whether the replies return. The service does not
-// notice it; see sockets.KernelOnly.
-func probe(service netip.AddrPort) error {
-	from := Stranger(service.Addr().Is4())
-	if service.Addr().IsLoopback() {
-		from = service.Addr()
+// probe finds out whether a service answers, and whether its replies to other addresses return to the relay. A rejection by
+// a firewall has returned too, so the server's own address then decides whether the service is there.
+func (s *Spec) probe(service netip.AddrPort) error {
+	if s.ProbeFrom.IsValid() && !s.OneMachine() {
+		if err := probeFrom(s.ProbeFrom, service); !isAbsent(err) {
+			return err
+		}
 	}
+	return probeFrom(service.Addr(), service)
+}
+
+// probeFrom connects to a service, which does not notice that; see sockets.KernelOnly.
+func probeFrom(from netip.Addr, service netip.AddrPort) error {
 	dialer := net.Dialer{Timeout: probeLimit, KeepAlive: -1}
 	dialer.Control = func(_, _ string, raw syscall.RawConn) error {
 		var failed error

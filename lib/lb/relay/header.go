@@ -18,7 +18,7 @@ import (
 // request is what a balancer asks for.
 type request struct {
 	client   netip.AddrPort
-	asks     bool // whether a stranger can reach the service; see health.AskField
+	asks     bool // whether the relay can reach the service; see health.AskField
 	onlyAsks bool
 	data     []byte // what has arrived after the header
 }

@@ -12,11 +12,19 @@ type end struct {
 	fd   int
 	peer *end
 
-	unsent []byte // has been read from the peer, which is not read again until this is written
-	hungUp bool   // the end of its data has arrived, though perhaps not been read
-	ended  bool   // nothing more is read from it
-	closed bool
+	// One of these has what was read from the peer, which is not read again until that is written.
+	unsent []byte
+	piped  *pipe
+
+	isStreaming bool // its last read was large, so the next one is spliced
+	hungUp      bool // the end of its data has arrived, though perhaps not been read
+	ended       bool // nothing more is read from it
+	wasReset    bool
+	closed      bool
 }
+
+// largeRead is the size from which splicing takes less time than copying.
+const largeRead = 32 << 10
 
 // link joins a balancer's connection to one that is being opened to the service. data has been read from the former.
 func link(p *port, balancerFD, serviceFD int, data []byte) {
@@ -35,8 +43,8 @@ func (e *end) handle(events uint32) {
 	if events&(unix.EPOLLRDHUP|unix.EPOLLHUP|unix.EPOLLERR) != 0 {
 		e.hungUp = true
 	}
-	if e.unsent != nil {
-		e.send(e.unsent)
+	if e.isBlocked() {
+		e.flush()
 		e.peer.forward()
 	}
 	if events != unix.EPOLLOUT {
@@ -47,28 +55,29 @@ func (e *end) handle(events uint32) {
 	}
 }
 
+func (e *end) isBlocked() bool { return e.unsent != nil || e.piped != nil }
+
 // forward passes on what has arrived at this end, as far as the peer takes it.
 func (e *end) forward() {
-	const turn = 16 // buffers, after which the other connections are served
-	buffer := e.port.loop.buffer[:]
+	const turn = 16 // reads, after which the other connections are served
 	for range turn {
-		if e.closed || e.ended || e.peer.unsent != nil {
+		if e.closed || e.ended || e.peer.isBlocked() {
 			return
 		}
-		n, err := unix.Read(e.fd, buffer)
+		n, mayHaveMore, err := e.pass()
 		switch {
 		case err == unix.EAGAIN:
 			return
 		case err != nil:
-			e.port.notice(err)
+			e.fail(err)
 			e.closeBoth()
 			return
 		case n == 0:
 			e.finish()
 			return
 		}
-		e.peer.send(buffer[:n])
-		if n < len(buffer) && !e.hungUp { // That was all, and more comes with another event.
+		e.isStreaming = n >= largeRead
+		if !mayHaveMore && !e.hungUp { // More comes with another event.
 			return
 		}
 	}
@@ -77,19 +86,65 @@ func (e *end) forward() {
 	}
 }
 
+// pass reads from this end once, and sends that to the peer. n and err are those of read(2).
+func (e *end) pass() (n int, mayHaveMore bool, err error) {
+	loop := e.port.loop
+	if e.isStreaming {
+		e.peer.piped = loop.takePipe()
+	}
+	if e.peer.piped != nil {
+		n, err = e.peer.piped.fill(e.fd)
+		e.peer.flush()
+		return n, true, err // A pipe may be full with fewer bytes than its size.
+	}
+	n, err = unix.Read(e.fd, loop.buffer[:])
+	if n > 0 {
+		e.peer.send(loop.buffer[:n])
+	}
+	return n, n == len(loop.buffer), err
+}
+
+// flush writes what this end has kept.
+func (e *end) flush() {
+	if e.piped == nil {
+		e.send(e.unsent)
+		return
+	}
+	err := e.piped.drain(e.fd)
+	if err == unix.EAGAIN {
+		return
+	}
+	e.port.loop.releasePipe(e.piped)
+	e.piped = nil
+	if err != nil {
+		e.stopSending(err)
+	}
+}
+
 // send writes data, and keeps what the socket does not take yet.
 func (e *end) send(data []byte) {
 	e.unsent = nil
 	n, err := unix.Write(e.fd, data)
 	if err != nil && err != unix.EAGAIN {
-		// A program that reads no more may still have sent an answer, so the other direction continues.
-		e.port.notice(err)
-		e.peer.ended = true
+		e.stopSending(err)
 		return
 	}
 	if rest := data[max(n, 0):]; len(rest) > 0 {
 		e.unsent = bytes.Clone(rest)
 	}
+}
+
+// stopSending handles the error of a write. A program that reads no more may still have sent an answer, so the other
+// direction continues.
+func (e *end) stopSending(err error) {
+	e.fail(err)
+	e.peer.ended = true
+}
+
+// fail notes an error of this end's socket.
+func (e *end) fail(err error) {
+	e.port.notice(err)
+	e.wasReset = e.wasReset || err == unix.ECONNRESET || err == unix.ETIMEDOUT
 }
 
 // finish passes on the end of this end's data.
@@ -104,7 +159,12 @@ func (e *end) closeBoth() {
 	if e.closed {
 		return
 	}
-	e.closed, e.peer.closed = true, true
-	e.port.loop.close(e.fd)
-	e.port.loop.close(e.peer.fd)
+	for _, each := range []*end{e, e.peer} {
+		if each.peer.wasReset { // A clean end would pass half a download off as all of it.
+			_ = resetOnClose(each.fd)
+		}
+		e.port.loop.releasePipe(each.piped)
+		each.closed, each.piped = true, nil
+		e.port.loop.close(each.fd)
+	}
 }

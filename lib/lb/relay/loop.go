@@ -23,6 +23,7 @@ type loop struct {
 	mu       sync.Mutex
 	handlers map[int]handler // by descriptor; nil once the loop has ended
 	buffer   [64 << 10]byte  // so that an idle connection needs none
+	pipes    []*pipe         // empty ones
 }
 
 // handler gets the events of a socket. Those may be meant for an earlier socket that had the same descriptor.
@@ -97,6 +98,9 @@ func (l *loop) closeAll() {
 	l.do(func() {
 		for fd := range l.handlers {
 			unix.Close(fd)
+		}
+		for _, p := range l.pipes {
+			p.close()
 		}
 		l.handlers = nil
 		unix.Close(l.stop)

@@ -102,12 +102,12 @@ func (p *port) follow(ctx context.Context, isPaused bool) error {
 
 // pauseIfAbsent reports whether it has made the socket refuse connections.
 func (p *port) pauseIfAbsent(ctx context.Context) bool {
-	return isAbsent(probe(p.service)) && p.change(ctx, stopListening)
+	return isAbsent(p.spec.Load().probe(p.service)) && p.change(ctx, stopListening)
 }
 
 // resumeIfPresent reports whether it has made the socket listen again.
 func (p *port) resumeIfPresent(ctx context.Context) bool {
-	return !isAbsent(probe(p.service)) && p.change(ctx, listen)
+	return !isAbsent(p.spec.Load().probe(p.service)) && p.change(ctx, listen)
 }
 
 // change applies a function to the socket unless that has been closed, and reports whether it has succeeded.

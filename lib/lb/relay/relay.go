@@ -31,6 +31,14 @@ type Spec struct {
 	Key      string         `json:"key,omitempty"`
 	Proxies  []netip.Prefix `json:"proxies,omitempty"` // external balancers, which need no key
 
+	// ProbeFrom is the address of another server, from which the relay probes its services. A firewall that admits the
+	// cluster lets it pass, and its replies need the same rules as a visitor's. It is zero if there is no such server.
+	ProbeFrom netip.Addr `json:"probe_from,omitzero"`
+
+	// FollowsUFW applies ufw's allow-lists and rate limits to the visitors. A rule for Cluster makes no allow-list.
+	FollowsUFW bool           `json:"follows_ufw,omitempty"`
+	Cluster    []netip.Prefix `json:"cluster,omitempty"`
+
 	// On a server whose address is enough for some relay, the users SiteUIDs ("20000-29999") cannot connect to the
 	// relays of the Servers.
 	SiteUIDs string       `json:"site_uids,omitempty"`
@@ -53,7 +61,7 @@ func StandIn(is4 bool) netip.Addr {
 	return netip.MustParseAddr("fd69:7778:7265::2")
 }
 
-// Stranger returns an address that no server has and no rule trusts. The relay probes its services from there.
+// Stranger returns an address that no server has and no rule trusts.
 func Stranger(is4 bool) netip.Addr {
 	if is4 {
 		return host.Internet()[0]

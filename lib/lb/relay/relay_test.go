@@ -201,6 +201,27 @@ func TestPortFollowsService(t *testing.T) {
 	testenv.Until(t, "the relay accepts connections again", func() bool { return check() == health.OK })
 }
 
+// A reset of the service must not look like the end of a download.
+func TestResetIsPassedOn(t *testing.T) {
+	s := newScene(t, "127.88.1.9")
+	s.stop()
+	listener, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(s.service))
+	s.must(err)
+	defer listener.Close()
+	conn, err := s.dial(external)
+	s.must(err)
+	defer conn.Close()
+	_, err = fmt.Fprintf(conn, "PROXY TCP4 %s 192.0.2.1 4711 80\r\n", visitor)
+	s.must(err)
+
+	served, err := listener.AcceptTCP()
+	s.must(err)
+	s.must(errors.Join(served.SetLinger(0), served.Close()))
+	if _, err := io.ReadAll(conn); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("got %v instead of a reset", err)
+	}
+}
+
 func TestSubstitute(t *testing.T) {
 	of := func(addr string) netip.Addr { return relay.Substitute(netip.MustParseAddr(addr)) }
 	if of("2001:db8::1") != of("2001:db8::ffff:2") || of("2001:db8::1") == of("2001:db8:0:1::1") {

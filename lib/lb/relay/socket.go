@@ -38,18 +38,48 @@ func choosePortLate(fd int) error {
 
 func sendAtOnce(fd int) error { return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1) }
 
-// bindListener prepares a socket for listen. Its connections inherit the options: they are accepted together with their
-// header, and notice within two minutes that their balancer has lost power.
+// keepAlive has a socket notice within two minutes that its peer has lost power, and keeps a firewall from forgetting it.
+func keepAlive(fd int) error {
+	return errors.Join(
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1),
+		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 60),
+	)
+}
+
+// A service that cannot write for a minute gives up on its visitor. So the relay keeps little for a slow one, and announces
+// a segment size that keeps the service's own buffer small, which the kernel would otherwise size for the loopback's 64 kB.
+const (
+	unsentBytes  = 128 << 10
+	receiveBytes = 64 << 10
+	segmentBytes = 7000
+)
+
+// prepareForService sets the options of a connection to a service.
+func prepareForService(fd int) error {
+	return errors.Join(
+		sendAtOnce(fd),
+		keepAlive(fd),
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, receiveBytes),
+		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_MAXSEG, segmentBytes),
+	)
+}
+
+// resetOnClose has close(2) send a reset.
+func resetOnClose(fd int) error {
+	return unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
+}
+
+// bindListener prepares a socket for listen. Its connections inherit the options, and are accepted together with their header.
 func bindListener(fd int, at netip.AddrPort) error {
 	err := errors.Join(
 		shareAddress(fd),
 		sendAtOnce(fd),
-		unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_FREEBIND, 1), // The address may come up later.
-		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, 1),
-		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1),
-		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 60),
+		keepAlive(fd),
 		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 10),
 		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPCNT, 6),
+		unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_FREEBIND, 1), // The address may come up later.
+		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, 1),
+		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, unsentBytes),
 	)
 	if err != nil {
 		return err

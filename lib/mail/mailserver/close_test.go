@@ -3,8 +3,6 @@ package mailserver
 import (
 	"net"
 	"os/exec"
-	"runtime"
-	"syscall"
 	"testing"
 
 	"iwx/lib/sys/command"
@@ -15,10 +13,7 @@ import (
 func TestCloseSMTP(t *testing.T) {
 	testenv.NeedRoot(t)
 	testenv.Need(t, "nft", "ip", "setpriv", "bash")
-	runtime.LockOSThread() // it ends with the test, since it has another network
-	if err := syscall.Unshare(syscall.CLONE_NEWNET); err != nil {
-		t.Fatal(err)
-	}
+	testenv.OwnNetwork(t)
 	if _, err := command.Output(t.Context(), "ip", "link", "set", "lo", "up"); err != nil {
 		t.Fatal(err)
 	}

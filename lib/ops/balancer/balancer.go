@@ -123,7 +123,8 @@ func Run(c context.Context, s *local.Server, log *slog.Logger, level *slog.Level
 			daemon.Member{Name: "mounts", Run: b.mounts.Run},
 			daemon.Member{Name: "watch", Run: b.watch},
 			b.repeat("path test", b.testPaths),
-			b.repeat("nftables rules", b.putRules),
+			b.repeat("diversion to HAProxy", b.divert),
+			b.repeat("rules for direct routing", b.admitClosing),
 			daemon.Member{Name: "save", Run: b.save},
 			daemon.Member{Name: "pulse", Run: b.ownPulse},
 			daemon.Member{Name: "control", Run: func(ctx context.Context) error {

@@ -286,6 +286,9 @@ func (l Member) Trouble() string {
 	if l.isBlocked() {
 		return fmt.Sprintf("a firewall blocks port %d, where its relay listens", l.BlockedPort.Port)
 	}
+	if l.ListensAt.IsValid() {
+		return fmt.Sprintf("it listens at %s, but not on the address %s, which the balancer uses", l.ListensAt, l.Addr.Addr())
+	}
 	return l.Verdict.Last.Reason
 }
 

@@ -2,7 +2,6 @@ package balancer
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"os"
 	"reflect"
@@ -134,7 +133,7 @@ func PathConditions(s *local.Server, setup *lb.Setup) (list []condition.Conditio
 const (
 	testEvery  = 30 * time.Second
 	testAgain  = 3 * time.Second // while a result is in doubt
-	rulesEvery = 10 * time.Second
+	lookEvery  = 10 * time.Second
 	settleTime = 250 * time.Millisecond // after a change, which the other servers also have to apply
 )
 
@@ -178,15 +177,24 @@ func (b *balancer) testPaths(ctx context.Context, w *wanted) (time.Duration, err
 	return testEvery, err
 }
 
-// putRules maintains the engine's rules in nftables. With direct routing, the manager sees only the client's half of a
-// connection, so ufw and firewalld would drop its closing packets as invalid unless they are untracked.
-func (b *balancer) putRules(ctx context.Context, w *wanted) (_ time.Duration, err error) {
-	if w.config.LB.SharePorts {
-		err = b.proxy.Divert(ctx)
+// divert sends visitors to HAProxy once that runs. From then on the engine changes the rules, and iwx-queued repairs them.
+func (b *balancer) divert(ctx context.Context, w *wanted) (time.Duration, error) {
+	if !w.config.LB.SharePorts {
+		return lookEvery, nil
 	}
+	isKnown, err := b.proxy.Divert(ctx)
+	if err != nil || !isKnown {
+		return lookEvery, err
+	}
+	return wait.Long, nil
+}
+
+// admitClosing looks whether ufw or firewalld is on. With direct routing, the manager sees only the client's half of a
+// connection, so those would drop its closing packets as invalid unless they are untracked.
+func (b *balancer) admitClosing(ctx context.Context, w *wanted) (time.Duration, error) {
 	_, noFirewalld := os.Stat("/run/firewalld")
 	if noFirewalld != nil && firewall.UFW("/") == nil {
-		return rulesEvery, err
+		return lookEvery, nil
 	}
 	rules := ""
 	for _, p := range w.setup.Policies {
@@ -194,5 +202,5 @@ func (b *balancer) putRules(ctx context.Context, w *wanted) (_ time.Duration, er
 			rules += firewall.To(p.Key()) + " tcp flags & (fin | rst) != 0 notrack\n"
 		}
 	}
-	return rulesEvery, errors.Join(err, firewall.Direct.Put(ctx, firewall.Chain("filter", "prerouting", -300, rules)))
+	return lookEvery, firewall.Direct.Put(ctx, firewall.Chain("filter", "prerouting", -300, rules))
 }

@@ -34,6 +34,41 @@ func (here *Host) nftablesStep() Step {
 	}
 }
 
+// includeStep has a reload of nftables.service keep iwx's tables.
+func (here *Host) includeStep() Step {
+	config := firewall.Config{Root: here.Root}
+	return Step{
+		what: "include iwx's tables in " + firewall.ConfigFile,
+		done: func() (bool, error) {
+			if here.Identity != nil { // A member's file may be tracked, so the status leaves that to the administrator.
+				return true, nil
+			}
+			lacks, err := config.LacksInclude()
+			return !lacks, err
+		},
+		do: config.Include,
+	}
+}
+
+// ufwStep has the relays of a new cluster follow ufw. In an existing one, that could shut out visitors who get in today.
+func (here *Host) ufwStep() Step {
+	const key = "lb.follow_ufw"
+	return Step{
+		what: "turn on " + key,
+		done: func() (bool, error) {
+			if here.Identity != nil || here.Sandboxed() {
+				return true, nil
+			}
+			file, err := local.ReadSettings(here.Ctx, here.Paths)
+			return err == nil && file.Has(key), err
+		},
+		do: func() (err error) {
+			here.Config, _, err = here.ChangeSettings(here.Ctx, func(file *conf.File) error { return file.Set(key, "true") })
+			return err
+		},
+	}
+}
+
 // firewallKeys returns the settings that a new cluster turns on.
 func firewallKeys() []string { return []string{"cluster.close_own_ports", "mail.block_direct_smtp"} }
 

@@ -105,7 +105,9 @@ func (here *Host) nodeSteps(j *joining) []Step {
 			joinStep.what += " of the manager at " + j.token.Manager.String()
 		}
 	}
-	return []Step{here.stateStep(), here.MakeDirectories(), joinStep, here.configStep(), here.UnitStep(local.DaemonUnit)}
+	return []Step{
+		here.stateStep(), here.MakeDirectories(), here.includeStep(), joinStep, here.configStep(), here.UnitStep(local.DaemonUnit),
+	}
 }
 
 // joining has the data of a request to join.

@@ -27,9 +27,9 @@ import (
 // ManagerSteps returns the steps that make this server the manager id. shares is the step from PlanShares.
 func (here *Host) ManagerSteps(id *cluster.Identity, shares Step) []Step {
 	return []Step{
-		here.nftablesStep(), here.stateStep(), here.MakeDirectories(), here.configStep(), shares, here.firewallStep(),
-		here.processesStep(), here.keysStep(), here.engineStep(), here.managerStep(id), here.UnitStep(local.DaemonUnit, BackupTimer),
-		here.LockFilterStep(),
+		here.nftablesStep(), here.stateStep(), here.MakeDirectories(), here.configStep(), shares, here.includeStep(),
+		here.firewallStep(), here.ufwStep(), here.processesStep(), here.keysStep(), here.engineStep(), here.managerStep(id),
+		here.UnitStep(local.DaemonUnit, BackupTimer), here.LockFilterStep(),
 	}
 }
 

@@ -24,6 +24,7 @@ func (r *inspection) reportNetwork() error {
 		return err
 	}
 	r.Own = append(r.Own, balancer.PathConditions(r.Server, &c.Balancing)...)
+	r.compareAllowLists(&c.Balancing)
 	private, anyPublic := c.Unpublished()
 	if private != nil {
 		r.note(condition.KindAddresses, "private", "the internet cannot reach "+human.JoinAtMost(private, 4)+"; behind NAT, set cluster.public_addresses, see iwx-network(7)")

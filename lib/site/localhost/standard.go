@@ -47,7 +47,7 @@ const (
 // listens on ::1, so clients fall back to IPv4, as they do with Debian's own settings.
 func redirection() string {
 	const rules = "ip daddr 127.0.0.1 tcp dport 3306 redirect to :2488\nip6 daddr ::1 tcp dport 3306 redirect to :2488\n"
-	return firewall.Chain("nat", "output", -100, rules)
+	return firewall.Chain("nat", "output", firewall.BeforeDocker, rules)
 }
 
 // Link is the symbolic link at a server's StandardSocket.

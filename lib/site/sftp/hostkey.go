@@ -12,7 +12,6 @@ import (
 	"iwx/lib/converge/firewall"
 	"iwx/lib/site/hostkeys"
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/systemd"
@@ -25,14 +24,14 @@ import (
 const (
 	socketUnit = "iwx-sftp.socket"
 	socketPort = 2486 // as in that unit
-	tableName  = "iwx-sftp"
-	table      = "inet " + tableName
+
+	table firewall.Table = "iwx-sftp"
 )
 
 // Applier is the converge.Applier of siteitem.KindHostKeys. Run is iwx's directory below /run.
 type Applier struct{ Run string }
 
-// environment returns the file from which the unit takes sshd's options. It also records the rules.
+// environment returns the file from which the unit takes sshd's options.
 func (a Applier) environment() string { return filepath.Join(a.Run, "sftp.env") }
 
 // render returns the nftables rules for an item, and the text of the environment file. The rules rewrite the port
@@ -49,14 +48,13 @@ func (a Applier) render(ctx context.Context, item converge.Item) (rules, environ
 	}
 	_, port, _ := strings.Cut(settings, "\nport ")
 	port, _, _ = strings.Cut(port, "\n")
-	rules = fmt.Sprintf("add table %[1]s; delete table %[1]s; add table %[1]s; "+
-		"add chain %[1]s in { type filter hook input priority 300; }; add rule %[1]s in tcp dport %[2]d drop; "+
-		"add chain %[1]s out { type filter hook output priority -400; }; add rule %[1]s out tcp sport %[2]d tcp sport set %[3]s; ", table, socketPort, port)
+	arriving := fmt.Sprintf("tcp dport %d drop\n", socketPort)
 	for _, addr := range addresses {
-		family := map[bool]string{true: "ip", false: "ip6"}[addr.Is4()]
-		rules += fmt.Sprintf("add rule %s in %s daddr %s tcp dport %s tcp dport set %d; ", table, family, addr, port, socketPort)
+		arriving += fmt.Sprintf("%s daddr %s tcp dport %s tcp dport set %d\n", firewall.Family(addr), addr, port, socketPort)
 	}
-	return rules, "# " + rules + "\nHOST_KEYS=-h " + strings.Join(hostkeys.Known(""), " -h ") + "\n", nil
+	rules = firewall.Chain("filter", "input", 300, arriving)
+	rules += firewall.Chain("filter", "output", -400, fmt.Sprintf("tcp sport %d tcp sport set %s\n", socketPort, port))
+	return rules, "HOST_KEYS=-h " + strings.Join(hostkeys.Known(""), " -h ") + "\n", nil
 }
 
 // Check implements converge.Applier.
@@ -64,12 +62,12 @@ func (a Applier) Check(ctx context.Context, item converge.Item) (change string, 
 	if !sshd("").installed() {
 		return "", nil
 	}
-	_, want, err := a.render(ctx, item)
+	rules, want, err := a.render(ctx, item)
 	if err != nil {
 		return "", err
 	}
 	is, _ := atomicfile.ReadText(a.environment())
-	redirects := firewall.Table(tableName).HasRules("out")
+	redirects := table.Has(rules)
 	if listens, err := systemd.IsActive(ctx, socketUnit); err != nil || listens && is == want && redirects {
 		return "", err
 	}
@@ -88,8 +86,8 @@ func (a Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err := systemd.Do(ctx, "restart", socketUnit); err != nil { // An upgrade may have changed its port.
 		return err
 	}
-	if _, err := command.Run(ctx, "nft", rules); err != nil {
-		err = fmt.Errorf("SFTP customers get a host key warning: nft: %w", fault.WithStderr(err))
+	if err := table.Put(ctx, rules); err != nil {
+		err = fault.Errorf("SFTP customers get a host key warning: %w", err)
 		return errors.Join(fault.Hint(err, "%s", host.FamilyOf("").InstallPackages("nftables")), atomicfile.Remove(a.environment()))
 	}
 	return nil
@@ -97,6 +95,5 @@ func (a Applier) Apply(ctx context.Context, item converge.Item) error {
 
 // Remove implements converge.Applier.
 func (a Applier) Remove(ctx context.Context, _ converge.Item) error {
-	_, _ = command.Run(ctx, "nft", "delete table "+table) // it may not exist
-	return errors.Join(systemd.Do(ctx, "stop", socketUnit), atomicfile.Remove(a.environment()))
+	return errors.Join(table.Put(ctx, ""), systemd.Do(ctx, "stop", socketUnit), atomicfile.Remove(a.environment()))
 }

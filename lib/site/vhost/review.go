@@ -63,7 +63,10 @@ func isForVisitors(h *webconf.VirtualHost, own netip.Addr, port uint16) bool {
 func (s *Server) listenHint(h *webconf.VirtualHost, at netip.AddrPort) string {
 	wildcard := webconf.WildcardAddr(at)
 	isShadowed := slices.Contains(h.Listens, wildcard) // Another one names the address, and gets all its visitors.
+	isPublic := func(listen netip.AddrPort) bool { return listen.Port() == at.Port() && !listen.Addr().IsPrivate() }
 	switch {
+	case !slices.ContainsFunc(h.Listens, isPublic):
+		return fmt.Sprintf("if it is for visitors, add the address %s; if it is private, give it another port", at)
 	case s.Syntax == "nginx" && isShadowed:
 		return fmt.Sprintf("add a listen directive for %s, or remove that address from the other server blocks", at)
 	case s.Syntax == "nginx":

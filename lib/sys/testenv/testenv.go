@@ -16,6 +16,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -166,4 +167,21 @@ func PHP() (newest string) {
 		newest = strings.TrimPrefix(filepath.Base(program), "php-fpm")
 	}
 	return newest
+}
+
+// OwnNetwork gives the test's goroutine, and the programs that it starts, a network and a /run of their own.
+func OwnNetwork(t testing.TB) {
+	t.Helper()
+	NeedRoot(t)
+	runtime.LockOSThread() // The thread ends with the test, and its namespaces with it.
+	err := syscall.Unshare(syscall.CLONE_NEWNET | syscall.CLONE_NEWNS)
+	if err == nil {
+		err = syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, "")
+	}
+	if err == nil {
+		err = syscall.Mount("tmpfs", "/run", "tmpfs", 0, "")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 }

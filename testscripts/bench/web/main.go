@@ -5,6 +5,7 @@
 //
 //	web BINDIR [CONTENDER...]
 //	web BINDIR relay [EARLIER]            what the relay costs; EARLIER has the tools of a release without one
+//	web BINDIR sizes                      what each hop costs for 12 kB and for 1 MB, against nginx
 //	web BINDIR speed                      only the requests a second
 //	web BINDIR outages                    only the outages, behind iwx
 //	web BINDIR php                        changes to many PHP sites on a cluster
@@ -66,6 +67,8 @@ func bench(ctx context.Context, bin string, names []string) error {
 		only, names = func(f *field, ctx context.Context, w io.Writer) error { return f.speed(ctx, contenders(), w) }, nil
 	case slices.Equal(names, []string{"outages"}):
 		only, names = (*field).ownOutages, nil
+	case slices.Equal(names, []string{"sizes"}):
+		only, names = (*field).sizes, nil
 	case len(names) > 0 && names[0] == "relay":
 		earlier := strings.Join(names[1:], "")
 		only, names = func(f *field, ctx context.Context, w io.Writer) error { return f.relay(ctx, w, earlier) }, nil
@@ -111,7 +114,7 @@ func bench(ctx context.Context, bin string, names []string) error {
 	forREADME.WriteString(table.Markdown())
 	for _, measure := range []func(context.Context, io.Writer) error{
 		func(ctx context.Context, w io.Writer) error { return f.speed(ctx, list, w) }, f.checks, verdicts, f.php,
-		func(ctx context.Context, w io.Writer) error { return f.relay(ctx, w, "") },
+		func(ctx context.Context, w io.Writer) error { return f.relay(ctx, w, "") }, f.sizes,
 		func(ctx context.Context, w io.Writer) error { return f.pages(ctx, w) },
 	} {
 		fmt.Fprintln(&forREADME)

@@ -38,7 +38,7 @@ func (f *field) relay(ctx context.Context, readme io.Writer, earlier string) err
 		f.bin = bin
 		err := f.withCluster(ctx, func(c *cluster, _ []*web) error {
 			manager := route{virtual, pidsIn(c.run("pid"))}
-			return f.compareCosts(ctx, readme, []string{"the manager's HAProxy, with " + bin}, manager)
+			return f.compareCosts(ctx, readme, ways(), []string{"the manager's HAProxy, with " + bin}, manager)
 		})
 		if err != nil {
 			return err
@@ -104,7 +104,7 @@ func (f *field) compareRelays(ctx context.Context, readme io.Writer, c *cluster)
 	if err := slackenTimers(ours.pids); err != nil {
 		return err
 	}
-	return f.compareCosts(ctx, readme, []string{"the relay", "HAProxy in its place"}, ours, theirs)
+	return f.compareCosts(ctx, readme, ways(), []string{"the relay", "HAProxy in its place"}, ours, theirs)
 }
 
 // slackenTimers gives the threads of processes the TimerSlackNSec of iwx-relay.service.
@@ -138,14 +138,14 @@ func (c *cluster) relay(on host) []int {
 }
 
 // compareCosts prints a row for each side, with the median CPU time of a request in each of the ways.
-func (f *field) compareCosts(ctx context.Context, readme io.Writer, names []string, sides ...route) error {
+func (f *field) compareCosts(ctx context.Context, readme io.Writer, ways []way, names []string, sides ...route) error {
 	rows := slices.Clone(names)
-	for _, w := range ways() {
+	for _, w := range ways {
 		costs := make([][]float64, len(sides))
 		for range load.Count(relayRounds) {
 			for i, s := range sides {
 				before := cpuOf(s.pids)
-				perSecond, err := f.hurryOnce(ctx, s.address+"/", speedFor, w)
+				perSecond, err := f.hurryOnce(ctx, s.address+"/"+w.path, speedFor, w)
 				if err != nil {
 					return err
 				}

@@ -24,12 +24,13 @@ const (
 type way struct {
 	name string
 	args []string // of wrk(1)
+	path string
 }
 
 func ways() []way {
 	return []way{
-		{"kept connections", nil},
-		{"a connection each", []string{"-H", "Connection: close"}},
+		{name: "kept connections"},
+		{name: "a connection each", args: []string{"-H", "Connection: close"}},
 	}
 }
 

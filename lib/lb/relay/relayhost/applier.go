@@ -99,7 +99,15 @@ func (a Applier) Remove(ctx context.Context, item converge.Item) error {
 	if spec := converge.SpecOf[relay.Spec]([]converge.Item{item}, relay.Kind); spec.OneMachine() {
 		return nil
 	}
-	return errors.Join(table.Put(ctx, ""), deleteRoutes())
+	return errors.Join(table.Put(ctx, ""), timeouts.Put(ctx, ""), deleteRoutes())
+}
+
+// Follow updates the relay's rules after the kernel's have changed, if the profile has a relay. Another program may have
+// deleted a route, or ufw may have new rules.
+func Follow(ctx context.Context, profile []converge.Item) {
+	if spec := converge.SpecOf[relay.Spec](profile, relay.Kind); spec.Addr.IsValid() {
+		_ = prepare(ctx, spec) // The next check of the profile reports an error.
+	}
 }
 
 // prepare gives the kernel the rules for a spec. It fails if the relay cannot work on this server. Repeating it is safe.
@@ -110,6 +118,7 @@ func prepare(ctx context.Context, spec relay.Spec) error {
 	if err := putMarks(ctx, marks(spec)); err != nil {
 		return err
 	}
+	_ = timeouts.Put(ctx, shortTimeouts(spec)) // Without them, the status reports a table that fills up.
 	return addRoutes(spec)
 }
 

@@ -6,13 +6,12 @@ import (
 	"fmt"
 	"net/netip"
 	"os/exec"
+	"slices"
 	"strconv"
-	"strings"
 
 	"iwx/lib/converge/firewall"
 	"iwx/lib/lb"
 	"iwx/lib/lb/relay"
-	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
@@ -31,7 +30,7 @@ const (
 // so that they also work for a service in a container, whose replies are forwarded.
 //
 // They do not depend on the ports in use, since connections stay open when their service is no longer balanced. They also
-// apply ufw's bans to the relay's connections.
+// apply ufw's rules to the relay's connections.
 func marks(spec relay.Spec) string {
 	opened, unchanged := "", ""
 	for _, addr := range destinations(spec) {
@@ -47,8 +46,11 @@ func marks(spec relay.Spec) string {
 	const beforeNAT = -110 // and after the rules of others that restore their marks
 	chains := firewall.Chain("route", "output", beforeNAT, opened+replies)
 	chains += firewall.Chain("filter", "prerouting", beforeNAT, forwarded)
-	if rules := bans(); rules != "" {
-		chains += firewall.Chain("filter", "output", beforeNAT+1, rules)
+	if bans := firewall.UFWBans("/"); bans != "" {
+		chains += firewall.Chain("filter", "output", beforeNAT+1, onlyVisitors(nil)+bans)
+	}
+	if sets, rules := firewall.Enforce(restrictions(spec)); rules != "" && spec.FollowsUFW {
+		chains += sets + firewall.Chain("filter", "output", beforeNAT+2, onlyVisitors(checkers(spec))+rules)
 	}
 
 	// Only the first NAT rule counts. A later one that masquerades everything would give all clients the server's address.
@@ -68,16 +70,47 @@ func marks(spec relay.Spec) string {
 	return chains + firewall.Chain("filter", "output", 0, rejections)
 }
 
-// bans returns the rules that apply ufw's bans to the relay's new connections, or "" if there are none.
-func bans() string {
-	rules := firewall.UFWBans("/")
-	if rules == "" {
-		return ""
+// onlyVisitors returns the rules that accept all packets but the first of a relayed connection, and those from some networks.
+func onlyVisitors(except []netip.Prefix) string {
+	rules := fmt.Sprintf("ct state != new accept\nct mark != %#x accept\n", mark)
+	// An upgrade does not restart the relay, and that of 0.2.3587 probes from these addresses.
+	except = append(except, host.Single(relay.Stranger(true)), host.Single(relay.Stranger(false)))
+	for _, network := range except {
+		rules += firewall.From(network) + " accept\n"
 	}
-	exceptions := fmt.Sprintf("ct state != new accept\nct mark != %#x accept\n", mark)
-	// The probes come from addresses that are on lists of bogons.
-	exceptions += fmt.Sprintf("ip saddr %s accept\nip6 saddr %s accept\n", relay.Stranger(true), relay.Stranger(false))
-	return exceptions + rules
+	return rules
+}
+
+// checkers returns the addresses from which the checks and the probes of the services come.
+func checkers(spec relay.Spec) []netip.Prefix {
+	list := slices.Concat(spec.Managers, spec.Proxies)
+	if spec.ProbeFrom.IsValid() {
+		list = append(list, host.Single(spec.ProbeFrom))
+	}
+	return list
+}
+
+func restrictions(spec relay.Spec) []firewall.Restriction {
+	return firewall.UFWRestrictions("/", spec.Ports, spec.Cluster)
+}
+
+// timeouts has the rules by which connection tracking forgets the relay's connections soon after they have closed. It is
+// a table of its own, since a kernel may lack that feature.
+const timeouts firewall.Table = "iwx-relay-timeouts"
+
+// shortTimeouts returns those rules. They are for the connections to the relays, from this one, and through HAProxy.
+func shortTimeouts(spec relay.Spec) string {
+	var objects, rules string
+	for _, addr := range destinations(spec) {
+		family := firewall.Family(addr)
+		objects += fmt.Sprintf("ct timeout short_%s { protocol tcp; l3proto %[1]s; policy = { time_wait: 2, close: 2 }; }\n", family)
+		services := lb.Proxiable()
+		ports := slices.Concat(lb.Ports(services), lb.ProxyPorts(services))
+		rules += fmt.Sprintf("ct state new meta nfproto %s tcp dport %s ct timeout set short_%s\n",
+			map[string]string{"ip": "ipv4", "ip6": "ipv6"}[family], portSet(ports), family)
+	}
+	const afterTracking = -190
+	return objects + firewall.Chain("filter", "prerouting", afterTracking, rules) + firewall.Chain("filter", "output", afterTracking, rules)
 }
 
 // portSet returns an anonymous set of nft(8).
@@ -89,10 +122,7 @@ func putMarks(ctx context.Context, chains string) error { return explain(table.P
 
 // Available returns an error if the relay cannot run on this server. It changes nothing.
 func Available(ctx context.Context) error {
-	cmd := command.Clean(ctx, "nft", "--check", "-f", "-")
-	cmd.Stdin = strings.NewReader(fmt.Sprintf("table inet %s-test {\n%s}\n", table, marks(relay.Spec{Addr: relay.StandIn(true)})))
-	_, err := command.Capture(cmd)
-	return explain(firewall.Explain(err))
+	return explain(firewall.Try(ctx, marks(relay.Spec{Addr: relay.StandIn(true)})))
 }
 
 // WithoutRelay is the way out for a server that cannot run the relay.

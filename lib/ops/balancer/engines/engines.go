@@ -177,7 +177,7 @@ func prepareHAProxy(ctx context.Context, s *local.Server, setup *lb.Setup) (canS
 		}
 	}
 	standby, err := s.Store.Standby(ctx)
-	undiverted := haproxy.New(s.Paths).Divert(ctx)
+	_, undiverted := haproxy.New(s.Paths).Divert(ctx)
 	if undiverted != nil {
 		s.Warnf("haproxy cannot share its ports with other programs: %s", fault.Message(undiverted))
 	}
