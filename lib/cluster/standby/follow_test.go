@@ -281,7 +281,7 @@ func TestRejoinAfterMmap(t *testing.T) {
 	own, other := net.Pipe()
 	defer own.Close()
 	go func() { merger.Serve(other); other.Close() }()
-	result, err := stranded.Send(t.Context(), own, filepath.Dir(w.path))
+	result, err := stranded.Send(t.Context(), own, filepath.Dir(w.path), time.Time{})
 	must(t, err)
 	if text, _ := os.ReadFile(w.copy + "/mapped"); string(text) != "new\n" || result.Files != 1 || result.Conflicts != nil {
 		t.Errorf("the new manager has %q: %+v", text, result)

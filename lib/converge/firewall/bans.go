@@ -4,7 +4,11 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"maps"
+	"net"
 	"net/netip"
+	"slices"
+	"strconv"
 	"strings"
 
 	"iwx/lib/sys/lists"
@@ -19,16 +23,26 @@ type Bans struct {
 	Networks Networks `json:"networks"` // none of which contains another
 }
 
-// chains drops the packets before routing, so that neither IPVS nor HAProxy sees them.
-func (b Bans) chains() (text string) {
-	rules := ""
-	for family, kind := range [][2]string{{"ip", "ipv4_addr"}, {"ip6", "ipv6_addr"}} {
-		if list := lists.Filter(b.Networks, func(p netip.Prefix) bool { return p.Addr().Is6() == (family == 1) }); list != nil {
-			text += fmt.Sprintf("set banned_%s { type %s; flags interval; elements = { %s } }\n", kind[0], kind[1], lists.Join(list, ", ", netip.Prefix.String))
-			rules += fmt.Sprintf("tcp dport { %s } %s saddr @banned_%[2]s drop\n", strings.ReplaceAll(strings.Trim(fmt.Sprint(b.Ports), "[]"), " ", ", "), kind[0])
-		}
+// chains drops the packets before routing, so that neither IPVS nor HAProxy sees them. Each size of network has a set of its
+// own, because a set of intervals matches nothing for a moment whenever the table is replaced.
+func (b Bans) chains() string {
+	byMask := map[netip.Addr][]netip.Addr{}
+	for _, network := range b.Networks {
+		mask, _ := netip.AddrFromSlice(net.CIDRMask(network.Bits(), network.Addr().BitLen()))
+		byMask[mask] = append(byMask[mask], network.Masked().Addr())
 	}
-	return text + Chain("filter", "prerouting", -310, rules)
+	ports := lists.Join(b.Ports, ", ", func(port uint16) string { return strconv.Itoa(int(port)) })
+	var sets, rules strings.Builder
+	for number, mask := range slices.SortedFunc(maps.Keys(byMask), netip.Addr.Compare) {
+		kind := "ipv6_addr"
+		if mask.Is4() {
+			kind = "ipv4_addr"
+		}
+		elements := lists.Join(byMask[mask], ", ", netip.Addr.String)
+		fmt.Fprintf(&sets, "set banned_%d { type %s; elements = { %s } }\n", number, kind, elements)
+		fmt.Fprintf(&rules, "tcp dport { %s } %s saddr & %s @banned_%d drop\n", ports, Family(mask), mask, number)
+	}
+	return sets.String() + Chain("filter", "prerouting", -310, rules.String())
 }
 
 // Networks is a list that can be long, and is part of every server's profile. As text, each network is its length,

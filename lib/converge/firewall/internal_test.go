@@ -102,4 +102,16 @@ func TestSavedTables(t *testing.T) {
 			t.Errorf("repaired %v instead of %d tables: %v", repaired, want, err)
 		}
 	}
+
+	// A ruleset that was saved before the last ban was lifted does not bring that back.
+	saved := "table inet " + string(Banned) + " {\n" + bans + "}\n"
+	if err := errors.Join(Banned.Put(ctx, ""), load(ctx, saved+IncludeLine+"\n")); err != nil || Banned.exists() {
+		t.Errorf("the reload has brought the bans back: %v", err)
+	}
+	if err := load(ctx, saved); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Repair(ctx); err != nil || Banned.exists() {
+		t.Errorf("the repair has left the bans: %v", err)
+	}
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"iwx/lib/sys/host"
 )
 
 // Restriction is how ufw restricts the visitors of a TCP port, apart from its bans.
@@ -17,53 +19,74 @@ type Restriction struct {
 	admitting []ufwRule // in ufw's order
 }
 
-// UFWRestrictions returns those of some ports on the system below sys. A port has an allow-list if it is closed to
-// everybody except some networks, and a rule names it for a network outside the cluster.
-func UFWRestrictions(sys string, ports []uint16, cluster []netip.Prefix) (list []Restriction) {
+// UFWRestrictions returns those of some ports on the system below sys, whose addresses are own. A port has an allow-list if
+// it is closed to everybody except some networks, and a rule names it for a network outside the cluster.
+func UFWRestrictions(sys string, ports []uint16, own []netip.Addr, cluster []netip.Prefix) (list []Restriction) {
 	rules, isOn := readUFW(sys)
 	if !isOn {
 		return nil
 	}
+	rules = slices.DeleteFunc(rules, func(rule ufwRule) bool {
+		isForThisServer := rule.destination.Bits() == 0 || slices.ContainsFunc(own, rule.destination.Contains)
+		return !rule.source.IsValid() || rule.sourcePorts != "any" || !isForThisServer
+	})
 	isOpenByDefault := acceptsByDefault(sys)
 	for _, port := range ports {
-		admitting, isClosed := admittingRules(rules, port)
-		r := Restriction{Port: port, admitting: admitting}
-		r.IsLimited = slices.ContainsFunc(admitting, func(rule ufwRule) bool { return rule.limits })
-		isForAll := func(rule ufwRule) bool { return rule.source.Bits() == 0 }
-		namesOutsiders := func(rule ufwRule) bool {
-			return rule.ports != "any" && !slices.ContainsFunc(cluster, rule.source.Overlaps)
-		}
-		if (isClosed || !isOpenByDefault) && !slices.ContainsFunc(admitting, isForAll) && slices.ContainsFunc(admitting, namesOutsiders) {
-			for _, rule := range admitting {
-				r.Only = append(r.Only, rule.source)
+		r := Restriction{Port: port}
+		var only []netip.Prefix
+		hasList := false
+		for _, everybody := range []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")} {
+			admitting, isClosed := admittingRules(rules, port, everybody)
+			r.admitting = append(r.admitting, admitting...)
+			if isOpenByDefault && !isClosed {
+				admitting = append(admitting, ufwRule{allows: true, source: everybody})
 			}
-			slices.SortFunc(r.Only, netip.Prefix.Compare)
-			r.Only = slices.Compact(r.Only)
+			hasList = hasList || isAllowList(admitting, cluster)
+			for _, rule := range admitting {
+				only = append(only, rule.source)
+			}
 		}
-		if r.Only != nil || r.IsLimited {
+		r.IsLimited = slices.ContainsFunc(r.admitting, func(rule ufwRule) bool { return rule.limits })
+		if hasList {
+			slices.SortFunc(only, netip.Prefix.Compare)
+			r.Only = slices.Compact(only)
+		}
+		if hasList || r.IsLimited {
 			list = append(list, r)
 		}
 	}
 	return list
 }
 
-// admittingRules returns the rules that can admit a visitor to a port, and whether another one then denies all the rest.
-func admittingRules(rules []ufwRule, port uint16) (admitting []ufwRule, isClosed bool) {
-	closed := map[string]bool{} // by IP version
+// admittingRules returns the rules that can admit a visitor of one IP version to a port, and whether another one then denies
+// all the rest.
+func admittingRules(rules []ufwRule, port uint16, everybody netip.Prefix) (admitting []ufwRule, isClosed bool) {
 	for _, rule := range rules {
-		if !rule.source.IsValid() || !rule.covers("tcp", strconv.Itoa(int(port))) || closed[Family(rule.source.Addr())] {
+		if !everybody.Overlaps(rule.source) || !rule.covers("tcp", strconv.Itoa(int(port))) {
 			continue
 		}
-		isForAll := rule.source.Bits() == 0
-		switch {
-		case !rule.allows:
-			closed[Family(rule.source.Addr())] = isForAll && !rule.hasInterface
-		case isForAll && rule.hasInterface && rule.ports == "any": // It trusts a private network.
-		default:
+		isForAll := rule.source == everybody
+		if !rule.allows && isForAll && !rule.hasInterface {
+			return admitting, true
+		}
+		trustsInterface := isForAll && rule.hasInterface && rule.ports == "any"
+		if rule.allows && !trustsInterface {
 			admitting = append(admitting, rule)
 		}
 	}
-	return admitting, closed["ip"]
+	return admitting, false
+}
+
+// isAllowList reports whether the admitting rules of one IP version single out visitors. Those for the cluster, for all
+// ports, or for a private network on an interface are about the way to this server instead.
+func isAllowList(admitting []ufwRule, cluster []netip.Prefix) bool {
+	if slices.ContainsFunc(admitting, func(rule ufwRule) bool { return rule.source.Bits() == 0 }) {
+		return false
+	}
+	return slices.ContainsFunc(admitting, func(rule ufwRule) bool {
+		isInternal := rule.hasInterface && !host.IsPublic(rule.source.Addr())
+		return rule.ports != "any" && !isInternal && !slices.ContainsFunc(cluster, rule.source.Overlaps)
+	})
 }
 
 // Enforce returns the sets and the rules of nft(8) that apply restrictions to the first packets of connections.
@@ -78,6 +101,11 @@ func Enforce(list []Restriction) (sets, rules string) {
 				fmt.Fprintf(&text, limit, match, Family(rule.source.Addr()))
 			}
 			fmt.Fprintf(&text, "%s accept\n", match)
+		}
+		for _, network := range r.Only {
+			if network.Bits() == 0 { // The other IP version may be open by default, without a rule.
+				fmt.Fprintf(&text, "tcp dport %d %s accept\n", r.Port, From(network))
+			}
 		}
 		if r.Only != nil {
 			fmt.Fprintf(&text, "tcp dport %d reject with tcp reset\n", r.Port)

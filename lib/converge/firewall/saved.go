@@ -13,7 +13,7 @@ import (
 	"iwx/lib/sys/flock"
 )
 
-// Each table has a file with the commands that create it. nftables.conf includes those, so that a reload which flushes the
+// Each table has a file with the commands that create or delete it. nftables.conf includes those, so that a reload which flushes the
 // ruleset brings them back in the same transaction. Like the kernel's rules, the files last until the next boot.
 
 const (
@@ -57,7 +57,7 @@ func lockSaved(ctx context.Context) (lock *os.File, err error) {
 	return lock, err
 }
 
-// Repair restores the tables that another program has deleted or emptied, all in one transaction. It returns their names.
+// Repair restores the tables that another program has deleted, emptied or revived, all in one transaction. It returns their names.
 func Repair(ctx context.Context) (repaired []Table, err error) {
 	if lostTables() == nil {
 		return nil, nil

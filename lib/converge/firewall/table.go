@@ -37,14 +37,17 @@ func revision(chains string) string { return fmt.Sprintf("%.8x", sha256.Sum256([
 
 // Has reports whether Put has been called with these chains, and the kernel still has them.
 func (t Table) Has(chains string) bool {
-	if chains == "" {
-		return !t.exists() && t.savedRevision() == ""
+	saved, wanted := t.savedRevision(), revision(chains)
+	if chains == "" && saved == "" {
+		return !t.exists()
 	}
-	wanted := revision(chains)
-	return t.savedRevision() == wanted && t.hasRevision(wanted)
+	return saved == wanted && t.hasRevision(wanted)
 }
 
 func (t Table) hasRevision(wanted string) bool {
+	if wanted == revision("") {
+		return !t.exists()
+	}
 	rules := t.rules("revision") // There are more if a saved ruleset has been loaded on top of the table.
 	return len(rules) == 1 && strings.Contains(rules[0], wanted)
 }
@@ -65,13 +68,10 @@ func (t Table) put(ctx context.Context, chains string) error {
 	}
 	defer lock.Close()
 	text := fmt.Sprintf("add table inet %s; delete table inet %[1]s\n", t)
-	if chains == "" {
-		if err := atomicfile.Remove(t.savedFile()); err != nil || !t.exists() {
-			return err
-		}
-		return load(ctx, text)
+	// A deleted table keeps a file too, so that a ruleset which was saved earlier does not bring it back.
+	if chains != "" {
+		text += fmt.Sprintf("table inet %s {\n%schain revision { return comment %q; }\n}\n", t, chains, revision(chains))
 	}
-	text += fmt.Sprintf("table inet %s {\n%schain revision { return comment %q; }\n}\n", t, chains, revision(chains))
 	// Only what the kernel has accepted is saved, since an error would make the administrator's reload fail.
 	if err := load(ctx, text); err != nil {
 		return err
@@ -100,11 +100,16 @@ func Explain(err error) error {
 	return fault.WithStderr(err)
 }
 
-// DeleteTables deletes all tables of this package, as far as it can.
+// DeleteTables deletes all tables of this package and the files of deleted ones, as far as it can.
 func DeleteTables(ctx context.Context) {
 	_, _, _ = Internal.Put(ctx, ""), Banned.Put(ctx, ""), Outgoing.Put(ctx, "")
 	_ = Localhost.Put(ctx, "")
 	DeleteBalancerTables(ctx)
+	for _, table := range savedTables() {
+		if table.Has("") {
+			_ = atomicfile.Remove(table.savedFile())
+		}
+	}
 }
 
 // DeleteBalancerTables deletes the tables that belong to load balancing, as far as it can.

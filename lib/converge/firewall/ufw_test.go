@@ -50,7 +50,8 @@ ip saddr 198.51.100.4/32 ip daddr 192.0.2.2/32 tcp dport { 80,443 } tcp sport { 
 }
 
 func TestUFWRestrictions(t *testing.T) {
-	const office = "allow tcp 993 0.0.0.0/0 any 198.51.100.0/24 in"
+	const office, all = "allow tcp 993 0.0.0.0/0 any 198.51.100.0/24 in", "allow tcp 993 0.0.0.0/0 any 0.0.0.0/0 in"
+	own := []netip.Addr{netip.MustParseAddr("192.0.2.100")}
 	for name, test := range map[string]struct {
 		policy string
 		rules  []string
@@ -58,13 +59,18 @@ func TestUFWRestrictions(t *testing.T) {
 	}{
 		"an office":              {"DROP", []string{office, "allow any any 0.0.0.0/0 any 203.0.113.9 in"}, "[198.51.100.0/24 203.0.113.9/32] false"},
 		"a private interface":    {"DROP", []string{office, "allow any any 0.0.0.0/0 any 0.0.0.0/0 in_eth1"}, "[198.51.100.0/24] false"},
-		"closed by a rule":       {"ACCEPT", []string{office, "deny tcp 993 0.0.0.0/0 any 0.0.0.0/0 in"}, "[198.51.100.0/24] false"},
+		"closed by a rule":       {"ACCEPT", []string{office, "deny tcp 993 0.0.0.0/0 any 0.0.0.0/0 in"}, "[198.51.100.0/24 ::/0] false"},
 		"a limit":                {"DROP", []string{"limit tcp 993 0.0.0.0/0 any 0.0.0.0/0 in"}, "[] true"},
 		"open by default":        {"ACCEPT", []string{office}, ""},
 		"open to all too":        {"DROP", []string{office, "allow tcp 993 192.0.2.100 any 0.0.0.0/0 in"}, ""},
 		"only the cluster":       {"DROP", []string{"allow tcp 993 0.0.0.0/0 any 192.0.2.0/24 in"}, ""},
 		"only an administrator":  {"DROP", []string{"allow any any 0.0.0.0/0 any 203.0.113.9 in"}, ""},
 		"after the closing rule": {"DROP", []string{"deny tcp 993 0.0.0.0/0 any 0.0.0.0/0 in", office}, ""},
+		"closed elsewhere":       {"DROP", []string{office, "deny tcp 993 10.9.9.9 any 0.0.0.0/0 in", all}, ""},
+		"open elsewhere":         {"DROP", []string{office, "allow tcp 993 10.9.9.9 any 0.0.0.0/0 in"}, "[198.51.100.0/24] false"},
+		"a source port":          {"DROP", []string{office, "allow tcp 993 0.0.0.0/0 20 0.0.0.0/0 in"}, "[198.51.100.0/24] false"},
+		"open to IPv6":           {"DROP", []string{office, "allow tcp 993 ::/0 any ::/0 in"}, "[198.51.100.0/24 ::/0] false"},
+		"only a VPN":             {"DROP", []string{"allow tcp 993 0.0.0.0/0 any 10.8.0.0/24 in_wg0"}, ""},
 		"another port":           {"DROP", []string{"allow tcp 22 0.0.0.0/0 any 198.51.100.0/24 in"}, ""},
 	} {
 		sys := t.TempDir()
@@ -77,7 +83,7 @@ func TestUFWRestrictions(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := ""
-		for _, r := range firewall.UFWRestrictions(sys, []uint16{993}, []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}) {
+		for _, r := range firewall.UFWRestrictions(sys, []uint16{993}, own, []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}) {
 			got += fmt.Sprint(r.Only, " ", r.IsLimited)
 		}
 		if got != test.want {

@@ -48,7 +48,7 @@ func Watch(ctx context.Context, log *slog.Logger, changed func(context.Context))
 			return err
 		}
 		if repaired != nil {
-			log.Warn("restored the tables of nftables that another program has deleted", "tables", repaired)
+			log.Warn("restored the tables of nftables that another program has changed", "tables", repaired)
 		}
 		changed(ctx)
 		if wait.Sleep(ctx, restFor) != nil {

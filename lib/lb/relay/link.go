@@ -2,6 +2,7 @@ package relay
 
 import (
 	"bytes"
+	"errors"
 
 	"golang.org/x/sys/unix"
 )
@@ -160,11 +161,31 @@ func (e *end) closeBoth() {
 		return
 	}
 	for _, each := range []*end{e, e.peer} {
-		if each.peer.wasReset { // A clean end would pass half a download off as all of it.
-			_ = resetOnClose(each.fd)
-		}
 		e.port.loop.releasePipe(each.piped)
 		each.closed, each.piped = true, nil
+		if each.peer.wasReset && !each.wasReset { // A clean end would pass half a download off as all of it.
+			resetWhenSent(e.port.loop, each.fd)
+			continue
+		}
 		e.port.loop.close(each.fd)
+	}
+}
+
+// resetting is a socket that is reset once it has sent what it has, since the reset would discard that.
+type resetting struct {
+	loop *loop
+	fd   int
+}
+
+func resetWhenSent(l *loop, fd int) {
+	if errors.Join(resetOnClose(fd), reportWhenSent(fd), l.watch(fd, resetting{l, fd})) != nil {
+		l.close(fd)
+	}
+}
+
+// handle implements handler.
+func (r resetting) handle(uint32) {
+	if !isSending(r.fd) {
+		r.loop.close(r.fd)
 	}
 }

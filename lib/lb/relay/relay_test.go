@@ -12,9 +12,12 @@ import (
 	"net/netip"
 	"syscall"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/pires/go-proxyproto"
+
+	"golang.org/x/sys/unix"
 
 	"iwx/lib/lb/health"
 	"iwx/lib/lb/relay"
@@ -201,7 +204,7 @@ func TestPortFollowsService(t *testing.T) {
 	testenv.Until(t, "the relay accepts connections again", func() bool { return check() == health.OK })
 }
 
-// A reset of the service must not look like the end of a download.
+// A reset of the service must not look like the end of a download, nor cut off what the service has already delivered.
 func TestResetIsPassedOn(t *testing.T) {
 	s := newScene(t, "127.88.1.9")
 	s.stop()
@@ -216,9 +219,20 @@ func TestResetIsPassedOn(t *testing.T) {
 
 	served, err := listener.AcceptTCP()
 	s.must(err)
+	// The visitor reads nothing yet, so the end of the answer waits in the relay.
+	const size = 200_000
+	_, err = served.Write(make([]byte, size))
+	s.must(err)
+	raw, err := served.SyscallConn()
+	s.must(err)
+	testenv.Until(t, "the relay has taken the answer", func() bool {
+		waiting := 0
+		s.must(raw.Control(func(fd uintptr) { waiting, err = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) }))
+		return err == nil && waiting == 0
+	})
 	s.must(errors.Join(served.SetLinger(0), served.Close()))
-	if _, err := io.ReadAll(conn); !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("got %v instead of a reset", err)
+	if answer, err := io.ReadAll(iotest.OneByteReader(conn)); len(answer) != size || !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("got %d bytes and %v instead of %d and a reset", len(answer), err, size)
 	}
 }
 

@@ -69,6 +69,17 @@ func resetOnClose(fd int) error {
 	return unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 }
 
+// reportWhenSent has a socket count as writable only when it has sent everything.
+func reportWhenSent(fd int) error {
+	return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, 1)
+}
+
+// isSending reports whether a connection is still open and has data that it has not sent.
+func isSending(fd int) bool {
+	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+	return err == nil && info.State != unix.BPF_TCP_CLOSE && info.Notsent_bytes > 0
+}
+
 // bindListener prepares a socket for listen. Its connections inherit the options, and are accepted together with their header.
 func bindListener(fd int, at netip.AddrPort) error {
 	err := errors.Join(

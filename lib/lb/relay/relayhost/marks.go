@@ -91,7 +91,12 @@ func checkers(spec relay.Spec) []netip.Prefix {
 }
 
 func restrictions(spec relay.Spec) []firewall.Restriction {
-	return firewall.UFWRestrictions("/", spec.Ports, spec.Cluster)
+	own := []netip.Addr{spec.Addr}
+	addresses, _ := host.Addresses() // Without them, only the rules for any address and for the relay's count.
+	for _, address := range addresses {
+		own = append(own, address.Addr())
+	}
+	return firewall.UFWRestrictions("/", spec.Ports, own, spec.Cluster)
 }
 
 // timeouts has the rules by which connection tracking forgets the relay's connections soon after they have closed. It is
