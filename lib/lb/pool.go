@@ -211,7 +211,13 @@ const pauseLimit = 5 * time.Second
 
 // mayBePaused reports whether the member has just stopped taking new connections, and is not known to be dead or hung.
 func (m *member) mayBePaused(p *Policy, now time.Time) bool {
-	if m.verdict.State != health.Down || m.verdict.Since.IsZero() || now.Sub(m.verdict.Since) >= pauseLimit {
+	if m.verdict.State != health.Down {
+		return false
+	}
+	if m.verdict.Passes > 0 { // The pause is over, and it only waits to count as up.
+		return true
+	}
+	if min(now.Sub(m.verdict.Since), now.Sub(m.verdict.Relapsed)) >= pauseLimit {
 		return false
 	}
 	if m.Pulse != nil && slices.Contains(m.Pulse.Stalled, p.ServerPort) {

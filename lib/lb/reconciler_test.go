@@ -242,6 +242,27 @@ func TestReconcilerSparesAPause(t *testing.T) {
 	}
 }
 
+// A server that pauses again and again stays down for longer than the limit, and still keeps its open connections.
+func TestReconcilerSparesPausesInARow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, scene(1).tell("uu"))
+		state, check := health.Verdict{State: health.Up}, health.Check{Rise: 2, Fall: 1}
+		for range 5 {
+			for _, outcome := range []health.Outcome{health.Unreachable, health.OK} {
+				state = state.Step(check, health.Result{Outcome: outcome}, time.Now())
+				r.change(verdict(1, state))
+				r.expect("10.0.0.1=100 10.0.0.2=0")
+				time.Sleep(pauseLimit / 2)
+			}
+		}
+		r.engine.set(func() {
+			if r.engine.ended != nil {
+				t.Errorf("ended %v", r.engine.ended)
+			}
+		})
+	})
+}
+
 // A web server that keeps failing loses the connections that clients keep open, unless it is drained or still needed.
 func TestReconcilerEndsKeptConnections(t *testing.T) {
 	failed := health.Verdict{State: health.Down, Last: health.Result{Outcome: health.Failed}}

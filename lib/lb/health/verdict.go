@@ -34,6 +34,9 @@ type Verdict struct {
 	// down. Afterwards it is the time at which the wait is forgotten.
 	Wait  time.Duration `json:"wait,omitempty"`
 	Until time.Time     `json:"until,omitzero"`
+
+	// Relapsed is when it last failed again after a pass, while it was still down.
+	Relapsed time.Time `json:"-"`
 }
 
 // Flapping: how long a target waits before it may come back, and for how long its wait is
@@ -106,6 +109,9 @@ func (v Verdict) Step(c Check, r Result, now time.Time) Verdict {
 	}
 
 	hard, late := r.Outcome.Hard(), r.Outcome == TimedOut
+	if v.State == Down && v.Passes > 0 {
+		v.Relapsed = now
+	}
 	v.Passes = 0
 	v.Fails = min(v.Fails+1, c.Fall)
 	if v.State == Down {
