@@ -234,6 +234,9 @@ func (m *member) listensElsewhere(p *Policy) netip.AddrPort {
 	if m.verdict.Last.Outcome != health.Refused || m.Pulse == nil || m.Pulse.ListensAt(wanted) {
 		return netip.AddrPort{}
 	}
+	if wanted.Addr().IsLoopback() { // In a cluster on one machine, the other addresses belong to other servers.
+		return netip.AddrPort{}
+	}
 	for _, at := range m.Pulse.Listening {
 		if at.Port() == p.ServerPort && !at.Addr().IsUnspecified() {
 			return at
