@@ -337,6 +337,7 @@ func (s *initSystem) serveBus(client net.Conn) {
 	defer conn.Close()
 	err = errors.Join(
 		conn.Export(initManager{s}, "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"),
+		conn.Export(managerProperties{}, "/org/freedesktop/systemd1", "org.freedesktop.DBus.Properties"),
 		conn.ExportSubtree(initProperties{s}, "/org/freedesktop/systemd1/unit", "org.freedesktop.DBus.Properties"),
 		conn.Auth([]godbus.Auth{godbus.AuthExternal("0")}))
 	if err == nil {
@@ -400,6 +401,26 @@ func (m initManager) StartTransientUnit(name, _ string, properties []initPropert
 }
 
 func (m initManager) ResetFailedUnit(string) *godbus.Error { return nil }
+
+func (m initManager) ListUnitsByNames(names []string) (list []dbus.UnitStatus, _ *godbus.Error) {
+	m.s.mu.Lock()
+	defer m.s.mu.Unlock()
+	for _, name := range names {
+		status := dbus.UnitStatus{Name: name, LoadState: "loaded", ActiveState: "inactive", SubState: "dead", Path: "/", JobPath: "/"}
+		if m.s.units[name] != nil {
+			status.ActiveState, status.SubState = "active", "running"
+		}
+		list = append(list, status)
+	}
+	return list, nil
+}
+
+// managerProperties has the only property of the manager that iwx reads, SystemState.
+type managerProperties struct{}
+
+func (managerProperties) Get(_, _ string) (godbus.Variant, *godbus.Error) {
+	return godbus.MakeVariant("running"), nil
+}
 
 // initProperties are the properties of all units.
 type initProperties struct{ s *initSystem }
