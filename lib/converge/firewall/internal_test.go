@@ -55,8 +55,11 @@ func TestHas(t *testing.T) {
 			if table.Has(chains) {
 				t.Errorf("%s is still found after %s", table, loss)
 			}
-			if isLeftEmpty := strings.HasPrefix(loss, "flush table"); table.Has("") == isLeftEmpty {
+			if isLeftEmpty := strings.HasPrefix(loss, "flush table"); table.exists() != isLeftEmpty {
 				t.Errorf("after %s, it is wrong about whether %s exists", loss, table)
+			}
+			if table.Has("") {
+				t.Errorf("after %s, %s counts as deleted, although a reload would bring it back", loss, table)
 			}
 		}
 	}
