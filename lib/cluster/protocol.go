@@ -8,6 +8,7 @@ import "iwx/lib/sys/suite"
 const (
 	ProtocolRelay     = 5 // of 0.2.3587: the relay, shared users, tracked secrets and the nodes' boards
 	ProtocolRevisions = 6 // pushes without content, as queue.Revision
+	ProtocolFirewalls = 6 // a relay that probes from another server's address, and follows ufw
 
 	ProtocolOldest = ProtocolRelay     // the manager refuses nodes with an earlier one
 	Protocol       = ProtocolRevisions // of this version

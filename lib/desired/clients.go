@@ -60,18 +60,14 @@ func (c *Cluster) loadRelayKey(s *local.Server) error {
 }
 
 // addRelay adds the item for the relay of the server at addr, if it needs one.
-func (c *Cluster) addRelay(profile *items, id string, addr netip.Addr) {
+func (c *Cluster) addRelay(profile *items, id string, addr netip.Addr, protocol int) {
 	services := c.Relayed(id)
 	if len(services) == 0 || !addr.IsValid() {
 		return
 	}
-	spec := relay.Spec{Addr: addr, Ports: lb.Ports(services), FollowsUFW: c.Config.LB.FollowUFW, Cluster: c.admitted()}
-	others := lists.Map(c.Members, func(n cluster.Registration) netip.Addr { return n.Address })
-	for _, other := range append([]netip.Addr{c.ownAddress()}, others...) {
-		if other.IsValid() && other != addr && other.Is4() == addr.Is4() {
-			spec.ProbeFrom = other
-			break
-		}
+	spec := relay.Spec{Addr: addr, Ports: lb.Ports(services)}
+	if protocol >= cluster.ProtocolFirewalls { // An earlier version refuses these fields.
+		spec.ProbeFrom, spec.FollowsUFW, spec.Cluster = c.otherServer(addr), c.Config.LB.FollowUFW, c.admitted()
 	}
 	spec.BothFamilies = c.hasPolicy(func(p *lb.Policy) bool { return p.VIP.Is4() != addr.Is4() })
 	if c.Balancing.External {
@@ -84,6 +80,17 @@ func (c *Cluster) addRelay(profile *items, id string, addr netip.Addr) {
 		spec.SiteUIDs, spec.Servers = c.siteUIDs(), append(c.memberAddresses(), c.ownAddress())
 	}
 	profile.add(relay.Item(spec))
+}
+
+// otherServer returns the address of another server with the same IP version as addr, or zero if there is none.
+func (c *Cluster) otherServer(addr netip.Addr) netip.Addr {
+	nodes := lists.Map(c.Members, func(n cluster.Registration) netip.Addr { return n.Address })
+	for _, other := range append([]netip.Addr{c.ownAddress()}, nodes...) {
+		if other.IsValid() && other != addr && other.Is4() == addr.Is4() {
+			return other
+		}
+	}
+	return netip.Addr{}
 }
 
 // addClientAddresses adds the item with which a server's web server reads X-Forwarded-For, if it has to.

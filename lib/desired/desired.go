@@ -231,7 +231,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		var profile items
 		profile.add(converge.Make(cluster.KindManager, "address", cluster.ManagerSpec{Addresses: c.Identity.ManagerAddresses(), Name: c.Identity.Name}))
 		c.addFirewall(&profile, n.ID)
-		c.addRelay(&profile, n.ID, n.Address)
+		c.addRelay(&profile, n.ID, n.Address, n.Protocol)
 		c.addMounts(&profile, n)
 
 		// The node holds the virtual IPs that reach it by direct routing or through a tunnel, also from an
@@ -331,7 +331,7 @@ func (c *Cluster) Mirrored() (paths []string) {
 func (c *Cluster) Manager() (converge.Document, error) {
 	var profile items
 	c.addFirewall(&profile, lb.ManagerID)
-	c.addRelay(&profile, lb.ManagerID, c.Identity.Address)
+	c.addRelay(&profile, lb.ManagerID, c.Identity.Address, cluster.Protocol)
 	c.addManagerStorage(&profile)
 	if c.Standby.Quorum && !c.Sandboxed {
 		// The quorum IP moves to the standby with the manager's role, so it is not in the system's own

@@ -178,9 +178,12 @@ func TestClients(t *testing.T) {
 		{"and is believed", lb.Setup{Engine: "ipvs", External: true, Policies: []lb.Policy{web}},
 			`relay clients {"addr":"192.0.2.11","ports":[80],"proxies":["198.51.100.0/24"]` + others + `,"198.51.100.0/24"]}` +
 				"\n" + proxies, hasProxies},
+		{"a node that is not upgraded yet", haproxy(web), `relay clients {"addr":"192.0.2.11","ports":[80],"managers":` + manager + `}`,
+			func(c *desired.Cluster) { c.Members[0].Protocol = cluster.ProtocolRelay }},
 	}
 	for _, tt := range tests {
 		c := shop(t, 2)
+		c.Members[0].Protocol = cluster.Protocol
 		c.Identity.Address = netip.MustParseAddr("192.0.2.9")
 		c.Config.Storage.Enabled = false // TestSharedFiles has the item for that.
 		c.Balancing = tt.setup
