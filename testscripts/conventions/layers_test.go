@@ -22,7 +22,7 @@ func layers() [][]string {
 		// the guide for readers, which has no code
 		{"lib"},
 		// this machine
-		{"lib/sys/testenv", "lib/sys/lists", "lib/sys/fault", "lib/sys/wait", "lib/sys/human", "lib/sys/suite", "lib/sys/atomicfile", "lib/sys/panics", "lib/sys/command", "lib/sys/input", "lib/sys/host", "lib/sys/conf", "lib/sys/sockets", "lib/sys/flock", "lib/sys/filewatch", "lib/sys/systemd", "lib/sys/daemon", "lib/sys/process", "lib/sys/packages", "lib/sys/reserve"},
+		{"lib/sys/testenv", "lib/sys/lists", "lib/sys/fault", "lib/sys/wait", "lib/sys/human", "lib/sys/suite", "lib/sys/atomicfile", "lib/sys/panics", "lib/sys/command", "lib/sys/input", "lib/sys/host", "lib/sys/conf", "lib/sys/sockets", "lib/sys/flock", "lib/sys/filewatch", "lib/sys/systemd", "lib/sys/daemon", "lib/sys/process", "lib/sys/packages", "lib/sys/reserve", "lib/sys/sqlitefile"},
 		// the face of the tools
 		{"lib/condition", "lib/condition/board", "lib/cli"},
 		// the log, and running its commands
