@@ -149,7 +149,7 @@ func Parts() []Part {
 			Name: "its place in this cluster", Covered: Delete,
 			Tables: []string{"domain_owner", "former_part"},
 			Fields: []string{
-				"site.Account User UID Dir Home Root InForce CrontabHeld HeldEvents",
+				"site.Account User UID Dir Home Root InForce CrontabHeld HeldEvents ManagerOnly",
 				"site.Site CreatedAt CreatedBy Restarts Purges Exchanges Additional SuspendedWithAccount SuspendedForSplit",
 				"site.Site OwnCrontabHeld HeldWorkers ProxyTrust LastServed",
 				"archive.Site Created",

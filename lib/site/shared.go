@@ -32,6 +32,10 @@ type Account struct {
 	DatabaseUsers []DatabaseUser `json:"database_users,omitempty"`
 	Localhost     bool           `json:"localhost,omitempty"` // its programs reach the database server as localhost
 
+	// ManagerOnly says that its pages, programs and jobs run only on the manager, because it has an SQLite database in WAL
+	// mode. The manager's daemon sets and clears it; see package walmode.
+	ManagerOnly bool `json:"manager_only,omitempty"`
+
 	OldHome string `json:"old_home,omitempty"` // a link to Home on every server, see IsOldHome
 	Origin  string `json:"origin,omitempty"`   // identifies the account that it was imported from
 }

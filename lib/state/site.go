@@ -45,6 +45,11 @@ func (s *Store) SitesWithHolds(ctx context.Context) ([]SiteRow, error) {
 	return s.sites(ctx, `WHERE instr(spec, 'crontab_held"') OR instr(spec, '"held_')`)
 }
 
+// ManagerOnlySites returns the sites that run only on the manager, by domain.
+func (s *Store) ManagerOnlySites(ctx context.Context) ([]SiteRow, error) {
+	return s.sites(ctx, `WHERE instr(spec, '"manager_only":true')`)
+}
+
 // DeletedSites returns the sites that are being deleted, by domain.
 func (s *Store) DeletedSites(ctx context.Context) ([]SiteRow, error) {
 	return s.sites(ctx, `WHERE domain IN (`+deletedSites+`)`)
