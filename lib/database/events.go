@@ -1,6 +1,11 @@
 package database
 
-import "context"
+import (
+	"context"
+
+	"iwx/lib/site"
+	"iwx/lib/state"
+)
 
 // EnabledEvents returns the names of the enabled events in a database.
 func (s *Server) EnabledEvents(ctx context.Context, name string) ([]string, error) {
@@ -11,4 +16,16 @@ func (s *Server) EnabledEvents(ctx context.Context, name string) ([]string, erro
 		events = append(events, Columns(row)[0])
 	}
 	return events, err
+}
+
+// DumpAsEnabled makes the dumps that are written through this Server enable some events, like those of a suspension.
+func (s *Server) DumpAsEnabled(events []site.Event) {
+	var held state.DatabasePause
+	for _, event := range events {
+		held.Events = append(held.Events, [2]string{event.Database, event.Name})
+	}
+	if s.pauses == nil {
+		s.pauses = map[string]state.DatabasePause{}
+	}
+	s.pauses[""] = held // No user has that name.
 }

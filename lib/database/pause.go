@@ -96,29 +96,37 @@ func (s *Server) Unpaused(to io.Writer, name string) io.Writer {
 	for _, pause := range s.pauses {
 		for _, event := range pause.Events {
 			if event[0] == name {
-				events = append(events, regexp.QuoteMeta(QuoteName(event[1])))
+				events = append(events, event[1])
 			}
 		}
 	}
-	if events == nil {
-		return to
-	}
-	return &eventEnabler{to: to, paused: regexp.MustCompile(
-		`^(/\*!50106 CREATE\b.*? EVENT (?:` + strings.Join(events, "|") + `) ON SCHEDULE .*? PRESERVE )(?:DIS|EN)ABLE `)}
+	return WithEventStatus(to, events, "ENABLE")
 }
 
-type eventEnabler struct {
+// WithEventStatus returns a writer for the dump of a database that gives some of its events the status ENABLE or
+// DISABLE. The dump must end with a newline.
+func WithEventStatus(to io.Writer, events []string, status string) io.Writer {
+	if len(events) == 0 {
+		return to
+	}
+	names := lists.Join(events, "|", func(name string) string { return regexp.QuoteMeta(QuoteName(name)) })
+	return &eventSwitch{to: to, status: status, event: regexp.MustCompile(
+		`^(/\*!50106 CREATE\b.*? EVENT (?:` + names + `) ON SCHEDULE .*? PRESERVE )(?:DIS|EN)ABLE `)}
+}
+
+type eventSwitch struct {
 	to     io.Writer
-	paused *regexp.Regexp
+	event  *regexp.Regexp
+	status string
 	line   []byte // so far
 }
 
 // Write implements io.Writer.
-func (w *eventEnabler) Write(data []byte) (int, error) {
+func (w *eventSwitch) Write(data []byte) (int, error) {
 	var out []byte
 	for part := range bytes.Lines(data) {
 		if w.line = append(w.line, part...); part[len(part)-1] == '\n' {
-			out, w.line = append(out, w.paused.ReplaceAll(w.line, []byte("${1}ENABLE "))...), w.line[:0]
+			out, w.line = append(out, w.event.ReplaceAll(w.line, []byte("${1}"+w.status+" "))...), w.line[:0]
 		}
 	}
 	_, err := w.to.Write(out)

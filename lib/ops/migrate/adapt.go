@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"maps"
 	"os"
 	"path"
 	"slices"
@@ -24,7 +25,8 @@ type adapter struct {
 	docroot  string // with links resolved
 	paths    moves
 	target   *target // nil for a new site
-	isLive   bool    // the target is no copy of the original
+
+	installations []installation // of WordPress in the original
 }
 
 var (
@@ -32,24 +34,35 @@ var (
 	multisite  = input.Pattern(`(?im)^\s*define\(\s*['"]MULTISITE['"]\s*,\s*(true|1)`)
 )
 
-// adaptFiles adapts all text files of a clone. If one still leads to the original, the clone starts suspended. It
-// fails instead if that would take a live site offline.
-func (r *run) adaptFiles(original *site.Site, t *target, l logins) error {
+// adaptFiles adapts all text files of a clone. If one still leads to the original, a new clone starts suspended.
+// An existing site is not taken offline, so it fails instead.
+func (r *run) adaptFiles(original *site.Site, t *target, l logins, installations []installation) error {
 	defer r.server.AnnounceIfSlow("adapt the files of the copy")()
 	s, tree := &r.Sites[0], ownership.Tree{Site: original, Root: r.server.Root, Dir: r.staged(archive.FilesDir)}
-	a := &adapter{logins: l, original: original, target: t, isLive: r.keepsOrigin, paths: r.move(tree, path.Join(r.server.Config.Homes(), r.as))}
+	a := &adapter{logins: l, original: original, target: t, installations: installations, paths: r.move(tree, path.Join(r.server.Config.Homes(), r.as))}
 	a.docroot, _ = tree.Resolve(original.RelativeRoot())
 	var reasons []string
 	if !r.moving {
-		var live *os.Root
-		if r.keepsOrigin {
-			live = t.files
+		a.domain = s.Domain
+	}
+	var live *os.Root
+	own := &ownSettings{}
+	if t != nil {
+		var err error
+		if own, err = a.withdrawSettings(tree); err != nil {
+			return err
 		}
+		if err := r.dropSettingsCaches(tree); err != nil {
+			return err
+		}
+		live, reasons = t.files, own.reasons
+	}
+	if !r.moving {
 		notes, shared, err := appurl.Isolate(r.ctx, tree, live)
 		if err != nil {
 			return err
 		}
-		a.domain, reasons, r.result.Notes = s.Domain, shared, append(r.result.Notes, notes...)
+		reasons, r.result.Notes = append(reasons, shared...), append(r.result.Notes, notes...)
 	}
 	relocation := &Relocation{adapter: *a, tree: tree, newOwner: r.moving}
 	if !r.moving {
@@ -73,12 +86,20 @@ func (r *run) adaptFiles(original *site.Site, t *target, l logins) error {
 		if err := t.checkLoginsKnown(l, tree, moved.Unadapted); err != nil {
 			return err
 		}
+		for _, name := range slices.Sorted(maps.Keys(own.texts)) {
+			relocation.inspect(name, own.texts[name])
+		}
+		if err := own.restore(t, tree); err != nil {
+			return err
+		}
+		if err := r.keepPasswords(t, tree); err != nil {
+			return err
+		}
 	}
 	r.notePasswords(moved)
 	changed := moved.Changed
-	if t != nil && t.kept != nil {
-		changed = lists.Filter(changed, func(name string) bool { return !slices.Contains(t.kept, name) })
-		note := s.Domain + " keeps its own " + human.JoinAtMost(t.kept, 20) + "; add any new settings by hand"
+	if len(own.differing) > 0 {
+		note := s.Domain + " keeps its own " + human.JoinAtMost(own.differing, 20) + "; add any new settings by hand"
 		r.result.Notes = append(r.result.Notes, note)
 	}
 	for _, name := range moved.Unadapted {
@@ -104,7 +125,7 @@ func (r *run) adaptFiles(original *site.Site, t *target, l logins) error {
 	if s.Proxy != "" && !r.moving {
 		reasons = append(reasons, "it forwards requests to the original's application at "+s.Proxy)
 	}
-	if len(reasons) > 0 && r.keepsOrigin && !r.replacedSite.OwnSettings().Suspended {
+	if len(reasons) > 0 && t != nil && !t.site.OwnSettings().Suspended {
 		return refuseToSuspend(s.Domain, original, lists.Unique(reasons))
 	}
 	if slices.Sort(changed); changed != nil {
@@ -121,7 +142,16 @@ func (r *run) adaptFiles(original *site.Site, t *target, l logins) error {
 	return nil
 }
 
-// refuseToSuspend returns the error for a live site that would have to stay offline with the files of source.
+// dropSettingsCaches removes the staged files in which the source's settings would outlive those of the target.
+func (r *run) dropSettingsCaches(staged ownership.Tree) error {
+	dropped, err := appurl.DropSettingsCaches(r.ctx, staged)
+	if len(dropped) > 0 {
+		r.result.Notes = append(r.result.Notes, "left out, because the source's settings are cached there: "+human.JoinAtMost(dropped, 20))
+	}
+	return err
+}
+
+// refuseToSuspend returns the error for an existing site that would have to stay offline with the files of source.
 func refuseToSuspend(domain string, source *site.Site, reasons []string) error {
 	err := fault.New(fault.Failed, "site %s would go offline with the files of %s, so nothing is replaced: %s",
 		domain, source.Domain, strings.Join(reasons, "; "))
@@ -147,13 +177,10 @@ func isEditable(text []byte, whole bool) bool { return whole && !serialized().Ma
 
 // adapt returns the text of a file for the clone, and whether it is free of the original's logins.
 func (a *adapter) adapt(name string, text []byte) (_ []byte, clean bool) {
-	if own := a.liveFile(name, text); own != nil {
-		return own, true
-	}
 	if a.target != nil {
 		text = a.target.keepLogins(name, text)
 	}
-	if a.isLive && appurl.IsSettingsFile(name) {
+	if a.target != nil && appurl.IsSettingsFile(name) {
 		text = appurl.KeepURL(text, a.target.read(name), a.original, a.target.site)
 	}
 	text, clean = a.replaceIn(name, a.paths.apply(text))
@@ -166,15 +193,15 @@ func (a *adapter) adapt(name string, text []byte) (_ []byte, clean bool) {
 	return text, clean && (strings.Contains(name, "/vendor/") || !a.namesOther(text))
 }
 
-// setAddress sets the clone's address in a wp-config.php or .env. An existing site keeps the one that it has there.
+// setAddress sets the clone's address in a wp-config.php or .env.
 func (a *adapter) setAddress(name string, text []byte) []byte {
-	if path.Base(name) == appurl.WordPressFile {
-		text = appurl.SetInWordPress(text, a.original, a.domain, a.docroot, path.Dir(name))
-	} else {
-		text = appurl.SetInEnv(text, a.original, a.domain)
+	if path.Base(name) != appurl.WordPressFile {
+		return appurl.SetInEnv(text, a.original, a.domain)
 	}
-	if a.target == nil {
-		return text
+	found := a.installationIn(path.Dir(name))
+	text = appurl.SetInWordPress(text, a.original, a.domain, found.home, found.files)
+	if a.target != nil && a.target.keepsAddressRows {
+		return appurl.WithoutAddress(text)
 	}
-	return appurl.Keep(text, a.target.read(name), a.original, a.target.keepsAddressRows)
+	return text
 }

@@ -2,18 +2,26 @@ package migrate
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"maps"
+	"net/url"
 	"os"
+	"path"
 	"slices"
+	"strings"
 
 	"iwx/lib/archive"
 	"iwx/lib/database"
+	"iwx/lib/ops/sites/appurl"
+	"iwx/lib/ops/sites/ownership"
+	"iwx/lib/site"
 	"iwx/lib/sys/lists"
 )
 
-// This file keeps the address that WordPress has in its database, when a clone replaces the rows of a live site.
+// This file keeps the address that WordPress has in its database, when a clone replaces the rows of a site, and
+// finds the paths in that address for a new copy.
 
 // addressRows has the rows home and siteurl of each table of options, in hexadecimal.
 type addressRows map[string]map[string]string
@@ -77,6 +85,9 @@ func (r *run) keepAddressRows(source *Export, t *target) (all bool, err error) {
 		updates := ""
 		for table := range theirs {
 			rows := own.counterpart(table, theirs)
+			if leadsTo(rows, r.original) { // A copy has the rows of its original, and its address in its files.
+				rows = nil
+			}
 			some, all = true, all && len(rows) == 2
 			for option, value := range rows {
 				updates += fmt.Sprintf("UPDATE %s SET option_value = _utf8mb4 x'%s' WHERE option_name = %s;\n", database.QuoteName(table), value, database.QuoteText(option))
@@ -87,6 +98,57 @@ func (r *run) keepAddressRows(source *Export, t *target) (all bool, err error) {
 		}
 	}
 	return some && all, nil
+}
+
+// leadsTo reports whether an address in the rows of one table is that of a site.
+func leadsTo(rows map[string]string, s *site.Site) bool {
+	pattern := appurl.Pattern(s)
+	return pattern.MatchString(decodeAddress(rows["home"])) || pattern.MatchString(decodeAddress(rows["siteurl"]))
+}
+
+func decodeAddress(value string) string {
+	text, _ := hex.DecodeString(value) // The database server has encoded it.
+	return string(text)
+}
+
+// An installation has the URL paths of a WordPress, without a final slash.
+type installation struct{ home, files string }
+
+// findInstallations returns each WordPress that has the address of the exported site in its database.
+func (e *Export) findInstallations() (found []installation, err error) {
+	for _, of := range e.dumped {
+		tables, err := readAddressRows(e.ctx, e.databases, of.Name)
+		if err != nil {
+			return nil, err
+		}
+		for _, table := range slices.Sorted(maps.Keys(tables)) {
+			home, homeErr := url.Parse(decodeAddress(tables[table]["home"]))
+			files, filesErr := url.Parse(decodeAddress(tables[table]["siteurl"]))
+			if homeErr == nil && filesErr == nil && leadsTo(tables[table], e.sites[0]) {
+				found = append(found, installation{strings.TrimSuffix(home.Path, "/"), strings.TrimSuffix(files.Path, "/")})
+			}
+		}
+	}
+	return found, nil
+}
+
+// installationIn returns the WordPress whose wp-config.php is in a directory. That is the one with its files, or the one
+// above.
+func (a *adapter) installationIn(dir string) installation {
+	urlPath := ""
+	if below, found := strings.CutPrefix(dir, a.docroot+"/"); found {
+		urlPath = "/" + below
+	}
+	best := installation{urlPath, urlPath}
+	for _, known := range a.installations {
+		if known.files == urlPath {
+			return known
+		}
+		if path.Dir(known.files) == path.Join("/", urlPath) && ownership.Within(dir, a.docroot) {
+			best = known
+		}
+	}
+	return best
 }
 
 func appendTo(file, text string) error {

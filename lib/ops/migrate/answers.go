@@ -1,17 +1,14 @@
 package migrate
 
 import (
-	"errors"
-
 	"iwx/lib/archive/reconcile"
 	"iwx/lib/ops/sites/answers"
 	"iwx/lib/ops/sites/cascade"
-	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 )
 
 // watchAnswers asks the web server about the sites that a planned run refreshes or copies. It returns nil if there is
-// nothing to compare. The dry run of a clone notes what the copy would open.
+// nothing to compare.
 func (r *run) watchAnswers() *answers.Watch {
 	switch {
 	case r.moving:
@@ -20,36 +17,21 @@ func (r *run) watchAnswers() *answers.Watch {
 		return answers.WatchFiles(r.ctx, r.server, r.planned.Before...)
 	case !r.DryRun && r.op == reconcile.Clone:
 		return answers.WatchCopy(r.ctx, r.server, r.original, r.Sites[0].Domain)
-	case !r.result.Refreshed || r.op != reconcile.Clone || r.Publish || r.keepsOrigin || r.replacedSite == nil:
-		return nil
-	}
-	copied := r.replacedSite
-	if why := answers.Predict(r.ctx, r.server, copied, r.original); why != "" {
-		r.result.Items.Add("suspend", "site", copied.Domain, why+"; to keep the copy online anyway, add --publish")
 	}
 	return nil
 }
 
-// foreseeOpening returns what a refresh would open in a copy, or nil if only the comparison afterwards can tell.
-func (r *run) foreseeOpening(copied *site.Site) *answers.Finding {
-	if r.Publish || r.keepsOrigin || r.moving || !answers.IsPredictable(r.server.Root, copied, r.original) {
-		return nil
-	}
-	why := answers.Predict(r.ctx, r.server, copied, r.original)
-	if why == "" {
-		return nil
-	}
-	return &answers.Finding{Domain: copied.Domain, Text: why}
-}
-
-// checkStaysProtected fails if a clone would open something in a site that is no copy. That site is probably live, so it is
-// better left as it is than suspended afterwards.
+// checkStaysProtected fails if a clone would open something in an existing site. That site may be live, so it is better
+// left as it is than suspended afterwards.
 func (r *run) checkStaysProtected() error {
-	if !r.keepsOrigin || r.Publish {
+	live := r.replacedSite
+	if live == nil || live.OwnSettings().Suspended || r.Publish || r.target.keepsAllRules {
 		return nil
 	}
-	live := r.replacedSite
-	why := answers.Predict(r.ctx, r.server, live, r.original)
+	why := answers.Predict(r.ctx, r.server, live, r.original, r.target.protected)
+	if why == "" && r.target.lostRule != "" {
+		why = "it would lose the rule " + r.target.lostRule
+	}
 	if why == "" {
 		return nil
 	}
@@ -73,13 +55,5 @@ func (r *run) compareAnswers(pages *answers.Watch) {
 		compared.Opened = nil
 	}
 	compared.Warn(r.server, wayBack)
-	if r.foreseen != nil { // This run has suspended it.
-		for i := range opened {
-			opened[i].WasSuspended = opened[i].WasSuspended && opened[i].Domain != r.foreseen.Domain
-		}
-	}
 	r.result.Opened = cascade.SuspendOpened(r.ctx, r.server, opened, repair)
-	if r.foreseen != nil && r.result.Opened == nil { // Only its real programs could show the difference.
-		r.result.Opened = errors.Join(fault.New(fault.Failed, "%s", r.foreseen), cascade.SuspensionError(r.foreseen.Domain, repair))
-	}
 }

@@ -13,11 +13,9 @@ import (
 	"iwx/lib/archive"
 	"iwx/lib/archive/reconcile"
 	"iwx/lib/database"
-	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/appurl"
-	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/queue"
@@ -180,9 +178,10 @@ func (r *run) makeCopy(e *Export, domain, id string) error {
 			return err
 		}
 		defer t.close()
-		replaced = t.databases
-	}
-	if r.keepsOrigin { // A copy has its address in its files.
+		r.target, replaced = t, t.databases
+		if err := r.keepEventStates(t); err != nil {
+			return err
+		}
 		if t.keepsAddressRows, err = r.keepAddressRows(e, t); err != nil {
 			return err
 		}
@@ -192,10 +191,16 @@ func (r *run) makeCopy(e *Export, domain, id string) error {
 	if err := r.copyLogins(e, t, l); err != nil {
 		return err
 	}
-	if err := r.adaptFiles(original, t, l); err != nil {
+	if t != nil {
+		if err := r.dropUnowned(t); err != nil {
+			return err
+		}
+	}
+	installations, err := e.findInstallations()
+	if err != nil {
 		return err
 	}
-	return r.suspendBeforehand()
+	return r.adaptFiles(original, t, l, installations)
 }
 
 // copyLogins adds the logins of the copy's databases to l, and renames the staged login files. t may be nil.
@@ -227,7 +232,7 @@ func (r *run) copyLogins(e *Export, t *target, l logins) error {
 
 		// Programs that read the original's login file get the copy's.
 		copied := site.Database{Name: name, Site: &site.Site{}, Own: of.BelongsTo(original) && !borrows}
-		if existing != nil && r.keepsOrigin {
+		if existing != nil && !borrows {
 			copied = *existing
 		}
 		old, now := path.Base(database.LoginFile(of)), path.Base(database.LoginFile(&copied))
@@ -250,25 +255,6 @@ func removeLoginFiles(files *os.Root, of *site.Database) error {
 		}
 	}
 	return nil
-}
-
-// suspendBeforehand suspends the site that is about to be replaced, if its new files must not be served.
-func (r *run) suspendBeforehand() error {
-	if r.DryRun || r.replacedSite == nil || r.replacedSite.Suspended {
-		return nil
-	}
-	if !r.Sites[0].Suspended {
-		r.foreseen = r.foreseeOpening(r.replacedSite)
-		r.Sites[0].Suspended = r.foreseen != nil
-	}
-	if !r.Sites[0].Suspended {
-		return nil
-	}
-	// No server may run the new files, so the suspension has to reach them all first.
-	return cascade.Edit(r.ctx, r.server, r.replacedSite.Domain, "suspended site", await.Flags{Asked: true, Timeout: sites.LockWait}, func(_ *plan.Plan, s *site.Site) error {
-		s.SetSuspended(true)
-		return nil
-	})
 }
 
 // logins returns all database logins of the exported site's user.

@@ -12,11 +12,13 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/database/sqldump"
 	"iwx/lib/site"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
 
 // This file holds the database events of an imported account, as site.Site.HoldJobs does with its cron jobs.
+// It also keeps the state of the events in a site that a clone replaces.
 
 // holdEvents chooses the events that the import disables, and returns all that the account then has waiting. before has
 // its present sites.
@@ -125,4 +127,49 @@ func movedEvents(held []site.Event, newNames map[string]string) (moved []site.Ev
 		}
 	}
 	return moved
+}
+
+// keepEventStates changes the staged dumps, so that the events which the target already has stay enabled or disabled.
+func (r *run) keepEventStates(t *target) error {
+	for ofSource, name := range t.databases {
+		objects, err := t.Export.databases.Objects(r.ctx, name)
+		if err != nil {
+			return err
+		}
+		events := database.NamesOf(objects, "EVENT")
+		if len(events) == 0 {
+			continue
+		}
+		enabled, err := t.Export.databases.EnabledEvents(r.ctx, name)
+		if err != nil {
+			return err
+		}
+		disabled := lists.Filter(events, func(event string) bool { return !slices.Contains(enabled, event) })
+		if err := setEventStates(r.staged(archive.DatabasesDir, ofSource+".sql"), enabled, disabled); err != nil {
+			return fault.Errorf("cannot keep the state of the events in database %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// setEventStates enables and disables events in an uncompressed dump that iwx has written.
+func setEventStates(file string, enabled, disabled []string) error {
+	dump, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer dump.Close()
+	changed, err := atomicfile.Create(file+".events", 0o600)
+	if err != nil {
+		return err
+	}
+	defer changed.Close()
+	to := database.WithEventStatus(database.WithEventStatus(changed, enabled, "ENABLE"), disabled, "DISABLE")
+	if _, err := io.Copy(to, dump); err != nil {
+		return err
+	}
+	if err := changed.Commit(); err != nil {
+		return err
+	}
+	return os.Rename(file+".events", file)
 }

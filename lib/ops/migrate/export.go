@@ -42,6 +42,7 @@ type Export struct {
 	dumped    []*site.Database     // the databases
 	omitted   []*site.Database     // the user's other databases
 	selection *ownership.Selection // nil if no site is left out
+	owners    *ownership.Map       // from which the selection was made; nil if the caller has made it
 	databases *database.Server
 	catalog   *accounts.Catalog
 }
@@ -80,6 +81,9 @@ func NewExport(ctx context.Context, server *local.Server, s *site.Site, wholeUse
 		}
 		e.noteExtra(leftByFormer, left)
 	}
+	if e.databases != nil { // An import holds them again.
+		e.databases.DumpAsEnabled(s.HeldEvents)
+	}
 	return e, e.describeDomains()
 }
 
@@ -105,7 +109,7 @@ func (e *Export) selectForSite(list []*site.Site) error {
 	if ownership.Live(e.server.Root, s).Has(sshDir) {
 		choice.Except = []string{sshDir}
 	}
-	e.selection = owners.Select(s, choice)
+	e.owners, e.selection = owners, owners.Select(s, choice)
 	e.noteSelection()
 	e.note("left out, because it opens the whole account", accountLogins(s))
 	return nil

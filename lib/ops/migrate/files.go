@@ -52,7 +52,7 @@ func (c *content) Place(ctx context.Context) error {
 		return atomicfile.RenameNew(files, dir)
 	}
 
-	owners, err := ownership.Find(ctx, c.server.Root, c.planned.Sites, "")
+	fromArchive, err := c.pathsFromArchive(ctx, dir, tops)
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (c *content) Place(ctx context.Context) error {
 		}
 		return os.RemoveAll(filepath.Join(dir, aside))
 	})
-	for _, name := range c.swaps(dir, aside, tops, owners) {
+	for _, name := range swaps(fromArchive) {
 		if err := homes.Exchange(s, aside, []string{name}); err != nil {
 			return err
 		}
@@ -82,27 +82,37 @@ func (c *content) Place(ctx context.Context) error {
 	return nil
 }
 
-// swaps returns the paths to exchange between the live files in dir and those of the archive in its subdirectory
-// aside, outermost first. Exchanging a path of a site that the archive lacks brings that path back.
-func (r *run) swaps(dir, aside string, tops []string, owners *ownership.Map) (list []string) {
+// pathsFromArchive says for the paths at which that changes whether the staged version replaces the live one in dir.
+// tops has the topmost staged directories.
+func (r *run) pathsFromArchive(ctx context.Context, dir string, tops []string) (map[string]bool, error) {
+	live, staged := ownership.Tree{Dir: dir}, ownership.Tree{Dir: r.staged(archive.FilesDir)}
 	fromArchive := lists.Set(tops)
-	described := slices.DeleteFunc(slices.Clone(r.planned.Sites), func(s *site.Site) bool {
-		return !slices.ContainsFunc(r.Sites, func(from archive.Site) bool { return slices.Contains(s.Names(), from.Domain) })
-	})
-	live, staged := ownership.Tree{Dir: dir}, ownership.Tree{Dir: filepath.Join(dir, aside)}
-	for _, name := range owners.Below(".") {
-		wanted := slices.ContainsFunc(described, func(s *site.Site) bool { return owners.Of(s, name) != ownership.Foreign })
-		if wanted && staged.Has(name) || !wanted && live.Has(name) {
-			fromArchive[name] = wanted
+	if r.target != nil {
+		fromArchive = r.target.fromSource(staged, tops)
+	} else {
+		owners, err := ownership.Find(ctx, r.server.Root, r.planned.Sites, "")
+		if err != nil {
+			return nil, err
+		}
+		described := slices.DeleteFunc(slices.Clone(r.planned.Sites), func(s *site.Site) bool {
+			return !slices.ContainsFunc(r.Sites, func(from archive.Site) bool { return slices.Contains(s.Names(), from.Domain) })
+		})
+		for _, name := range owners.Below(".") {
+			wanted := slices.ContainsFunc(described, func(s *site.Site) bool { return owners.Of(s, name) != ownership.Foreign })
+			if wanted && staged.Has(name) || !wanted && live.Has(name) {
+				fromArchive[name] = wanted
+			}
 		}
 	}
-	// The copy of one site of several has no SSH directory, and a live site keeps its logins.
-	if live.Has(sshDir) && (r.keepsOrigin || !staged.Has(sshDir)) {
+	if live.Has(sshDir) && !staged.Has(sshDir) {
 		fromArchive[sshDir] = false
 	}
-	for _, name := range r.ownPasswordFiles(live, staged) {
-		fromArchive[name] = false
-	}
+	return fromArchive, nil
+}
+
+// swaps returns the paths to exchange between the live files and the staged ones, outermost first. Exchanging a path
+// inside one that was exchanged before brings the live version back.
+func swaps(fromArchive map[string]bool) (list []string) {
 	for _, name := range slices.Sorted(maps.Keys(fromArchive)) {
 		outer, inherited := name, false
 		for found := false; !found && outer != "."; {

@@ -33,9 +33,10 @@ import (
 // Options apply to all imports of an Importer.
 type Options struct {
 	accounts.Options
-	User   string // the name of the user here; "" for the one in the archive
-	NoMail bool   // leave out mail domains and mailboxes
-	Again  bool   // import an archive even if it was imported before or its account is live, or refresh an earlier copy
+	User    string // the name of the user here; "" for the one in the archive
+	NoMail  bool   // leave out mail domains and mailboxes
+	Refresh bool   // replace the files and databases of an account that another archive has created
+	Again   bool   // import an archive even if it was imported before or its account is live, or refresh an earlier copy
 }
 
 // Importer imports accounts, one after another. Call Finish after the last.
@@ -92,10 +93,10 @@ type run struct {
 	undo    []func(context.Context) error // what Commit does not undo by itself
 	prepare func(*run) error              // changes the description and the files before they are planned; may be nil
 
-	replacedSite *site.Site // the existing site whose files a clone replaces; may be nil
-	keepsOrigin  bool       // that site is no copy, and does not become one
-
-	foreseen *answers.Finding // why a copy was suspended before its files were replaced; may be nil
+	replacedSite    *site.Site // the existing site whose files a clone replaces; may be nil
+	keepsOrigin     bool       // that site was not cloned from this original, so the next run has to name its user too
+	target          *target    // describes that site, once the files are staged
+	sparedDatabases []string   // those of its account that keep their rows
 
 	events map[string][]sqldump.Event // the events to disable, by database; only for an import
 
@@ -105,7 +106,7 @@ type run struct {
 }
 
 // Import imports the account in an archive, completely or not at all. If an earlier archive of the account was
-// imported, it replaces the files and databases, keeps the former ones, and adds the missing mail.
+// imported, it needs Refresh. It then replaces the files and databases, keeps the former ones, and adds the missing mail.
 //
 // next is the archive that will follow, or "". It may be unpacked meanwhile, so call Close in the end.
 func (m *Importer) Import(file, next string) (*Result, error) {
@@ -234,7 +235,7 @@ func (r *run) plan(x *accounts.Executor) error {
 		r.MailDomains, r.Addresses = nil, nil
 	}
 	if err == nil && r.op == reconcile.Import {
-		err = r.checkNotLive(a.Before)
+		err = r.checkMayRefresh(a.Before)
 	}
 	if err == nil && r.op == reconcile.Import {
 		err = r.relocate(user, a.Before)
@@ -311,9 +312,6 @@ func (r *run) execute() error {
 			if failed := undo(context.WithoutCancel(r.ctx)); failed != nil {
 				err = errors.Join(err, fault.Errorf("the rollback also failed: %w", failed))
 			}
-		}
-		if r.foreseen != nil {
-			r.server.Warnf("site %s was suspended for this refresh; to put it back online: iwx-site resume %[1]s", r.foreseen.Domain)
 		}
 		return err
 	}

@@ -44,7 +44,11 @@ func (r *run) list() {
 		}
 	}
 	for _, d := range r.Databases {
-		add("refresh", "database", d.Name)
+		if slices.Contains(r.sparedDatabases, d.Name) {
+			add("keep", "database", d.Name)
+		} else {
+			add("refresh", "database", d.Name)
+		}
 	}
 	for _, u := range r.DatabaseUsers {
 		add("refresh", "database user", u.Name, count(len(u.Grants), "database", "databases"))

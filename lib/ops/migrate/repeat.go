@@ -42,14 +42,22 @@ func (r *run) importedAs() (string, error) {
 	return "", nil
 }
 
-// checkNotLive fails if this import would refresh an account that has gone live, unless that was asked for. present are
-// the sites of that account.
-func (r *run) checkNotLive(present []*site.Site) error {
-	if r.Again || len(present) == 0 || atomicfile.IsMissing(present[0].LiveMarkPath(r.server.Root)) {
+// checkMayRefresh fails if this import would replace the data of an account, unless that was asked for. present are the
+// sites of that account.
+func (r *run) checkMayRefresh(present []*site.Site) error {
+	if r.Again || len(present) == 0 {
 		return nil
 	}
-	const message = "account %s has been live since iwx-account start-jobs, and this archive would replace its files and databases"
-	return fault.Hint(fault.New(fault.Failed, message, present[0].User), "to replace them anyway, add --again")
+	user := present[0].User
+	if !atomicfile.IsMissing(present[0].LiveMarkPath(r.server.Root)) {
+		const message = "account %s has been live since iwx-account start-jobs, and this archive would replace its files and databases"
+		return fault.Hint(fault.New(fault.Failed, message, user), "to replace them anyway, add --again")
+	}
+	if !r.Refresh {
+		err := fault.New(fault.Failed, "account %s was imported before, and this archive would replace its files and databases", user)
+		return fault.Hint(err, "if its visitors still go to the old server, add --refresh")
+	}
+	return nil
 }
 
 // checkRenamed fails if a site of the archive has been renamed since an earlier import. A refresh would otherwise miss

@@ -16,17 +16,23 @@ import (
 	"iwx/lib/sys/human"
 )
 
-// A target is an existing site whose files and rows a clone replaces. It keeps its address, databases and logins.
+// A target is an existing site whose files and rows a clone replaces. It keeps its address, settings and passwords,
+// whether it is live or a draft.
 type target struct {
 	*Export
 	site  *site.Site
+	live  ownership.Tree
 	files *os.Root // its live files; nil if they are missing
 
 	databases map[string]string // those that are replaced, by the name in the source
 	toSource  logins            // turns its logins into those of the source, as a clone in the other direction would
 
 	keepsAddressRows bool     // see keepAddressRows
-	kept             []string // its files that stay; see liveFile
+	keepsAllRules    bool     // the staged .htaccess files are the same as its own
+	lostRule         string   // one of its rules that a source with a password lacks
+	protected        []string // the URL paths of the directories that keep their passwords
+	added            []string // the staged paths that belong to no site, and that its account lacks
+	spared           []string // those that its account has, and which stay as they are
 }
 
 // openTarget describes the site that the export of another is to replace. It fails if that would change any other site.
@@ -40,14 +46,29 @@ func (r *run) openTarget(source *Export, sourceLogins logins) (*target, error) {
 	if err := t.checkAlone(source.sites[0]); err != nil {
 		return nil, err
 	}
+	if t.owners == nil {
+		if t.owners, err = t.findOwnersAlone(source.sites[0].RelativeRoot()); err != nil {
+			return nil, err
+		}
+	}
 	if t.toSource, err = e.logins(); err != nil {
 		return nil, err
 	}
 	for from, to := range t.databases {
 		t.toSource.copies[to] = site.Database{Name: from, Password: sourceLogins.passwords[from]}
 	}
-	t.files, _ = os.OpenRoot(ownership.Live(r.server.Root, t.site).Dir) // Without files, it has no settings to keep.
+	t.live = ownership.Live(r.server.Root, t.site)
+	t.files, _ = os.OpenRoot(t.live.Dir) // Without files, it has no settings to keep.
 	return t, nil
+}
+
+// findOwnersAlone says what belongs to a target that is its user's only site, including its future document root.
+func (t *target) findOwnersAlone(docroot string) (*ownership.Map, error) {
+	s := *t.site
+	if s.AppDirs != nil {
+		s.AppDirs = append(slices.Clip(s.AppDirs), docroot)
+	}
+	return ownership.Find(t.ctx, t.server.Root, []*site.Site{&s}, "")
 }
 
 func (t *target) close() {
@@ -94,10 +115,17 @@ func hasChosenPassword(of *site.Database) bool {
 
 // read returns one of the target's present files, or nil.
 func (t *target) read(name string) []byte {
-	if t.files == nil {
+	resolved, _ := t.live.Resolve(name)
+	if t.files == nil || !ownership.IsContent(resolved) {
 		return nil
 	}
-	return ownership.ReadText(t.files, name, appurl.MaxFile)
+	return ownership.ReadText(t.files, resolved, appurl.MaxFile)
+}
+
+// readLink returns where one of the target's symbolic links leads, or "" if the path is something else.
+func (t *target) readLink(name string) string {
+	link, _ := t.files.Readlink(name)
+	return link
 }
 
 // keepLogins returns a file of the source with the login that the target's file of that name has. That works for any

@@ -46,8 +46,8 @@ func (v *importVerb) Run(c *cli.Context) error {
 	if v.Archive != nil {
 		return v.importArchives(c)
 	}
-	if v.User != "" || v.Share != nil || v.NoMail || v.Again {
-		return fault.New(fault.Usage, "--user, --share, --no-mail and --again require --archive")
+	if v.User != "" || v.Share != nil || v.NoMail || v.Refresh || v.Again {
+		return fault.New(fault.Usage, "--user, --share, --no-mail, --refresh and --again require --archive")
 	}
 	var domains []string
 	for _, name := range v.Domains {

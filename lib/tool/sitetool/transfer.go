@@ -131,6 +131,7 @@ type archiveFlags struct {
 	User    string   `placeholder:"NAME" help:"With --archive, give the account's user this name."`
 	Share   []string `sep:"none" placeholder:"DOMAIN" help:"With --archive, allow an overlap with this name of another site, zone or mail domain; *.DOMAIN allows only names below it. May be repeated."`
 	NoMail  bool     `help:"With --archive, leave out mail domains and mailboxes."`
+	Refresh bool     `help:"With --archive, replace the files and databases of an account that an earlier archive has created."`
 	Again   bool     `help:"With --archive, replace files and databases even if the archive was already imported or the account is live."`
 }
 
@@ -149,7 +150,7 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 	case v.Template != "default" || v.Htaccess != "" || v.Drop != nil || v.Open != nil || v.Changed || v.NewUser:
 		return fault.New(fault.Usage, "--template, --htaccess, --drop, --open, --changed and --new-user only apply to virtual hosts, not to --archive")
 	}
-	options := migrate.Options{User: v.User, NoMail: v.NoMail, Again: v.Again}
+	options := migrate.Options{User: v.User, NoMail: v.NoMail, Refresh: v.Refresh, Again: v.Again}
 	options.Options = accounts.Options{DryRun: v.DryRun, Publish: v.Publish, Await: v.Wanted(), ConfirmMail: func() error {
 		return c.Confirm(v.Yes.Yes, accounts.FirstMail)
 	}}
@@ -254,7 +255,7 @@ func finish(c *cli.Context, importer *migrate.Importer, w await.Flags) error {
 
 type cloneVerb struct {
 	User    string `placeholder:"NAME" help:"Name of the copy's user (default: derived from its domain)."`
-	Replace bool   `help:"Refresh an earlier copy: replace its files and databases, keeping their current state."`
+	Replace bool   `help:"Replace the files and rows of an existing site, which keeps its settings and passwords."`
 	Publish bool   `help:"Keep the copy online even if visitors then get something that was protected."`
 	DryRun  bool   `help:"Show what would be done, without changing anything."`
 	await.Flags

@@ -84,9 +84,9 @@ func SetInEnv(text []byte, original *site.Site, domain string) []byte {
 	return moved
 }
 
-// SetInWordPress sets the clone's address in the wp-config.php of a directory. Otherwise WordPress redirects to
-// the address in its database, which is the original's.
-func SetInWordPress(text []byte, original *site.Site, domain, docroot, dir string) []byte {
+// SetInWordPress sets the clone's address in a wp-config.php. Otherwise WordPress redirects to the address in its
+// database, which is the original's. home and files are the URL paths of its front page and its files, or "" for the top.
+func SetInWordPress(text []byte, original *site.Site, domain, home, files string) []byte {
 	const scheme = `(empty($_SERVER['HTTPS']) ? 'http' : 'https') . ` // a clone has no certificate at first
 	text = fixedAddress().ReplaceAll(moveAddress(text, original, domain), []byte("${1}"+strings.ReplaceAll(scheme, "$", "$$")+"${2}://"+domain))
 	text = WithOwnKeys(text, domain)
@@ -94,11 +94,9 @@ func SetInWordPress(text []byte, original *site.Site, domain, docroot, dir strin
 	if at == nil || bytes.Contains(text, []byte(addressMark)) {
 		return text
 	}
-	address, added := domain, "// "+addressMark+"\n"
-	if below, found := strings.CutPrefix(dir, docroot+"/"); found {
-		address += "/" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(below)
-	}
+	added, paths := "// "+addressMark+"\n", map[string]string{"WP_HOME": home, "WP_SITEURL": files}
 	for _, name := range []string{"WP_HOME", "WP_SITEURL"} {
+		address := domain + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(paths[name])
 		if !regexp.MustCompile(`(?m)^[^/#*\n]*(define\(\s*['"]|const )` + name).Match(text) {
 			// An included file may have defined it, as in Bedrock.
 			added += "defined('" + name + "') || define('" + name + "', " + scheme + "'://" + address + "');\n"

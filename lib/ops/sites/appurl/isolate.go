@@ -34,8 +34,8 @@ var (
 //
 // A key prefix is not enough in general: each library has its own setting for it, and many ignore it when they flush.
 //
-// live has the present files of a site that is no copy, and which the clone replaces; otherwise it is nil. Such a site
-// keeps its object cache.
+// live has the present files of a site that the clone replaces, or is nil. That site keeps its object cache, and a file
+// that it already has shares nothing new.
 func Isolate(ctx context.Context, tree ownership.Tree, live *os.Root) (notes, reasons []string, err error) {
 	err = archive.WalkIn(tree.Dir, ".", func(in *os.Root, dir string, e fs.DirEntry) error {
 		switch name := path.Join(dir, e.Name()); {
@@ -49,7 +49,7 @@ func Isolate(ctx context.Context, tree ownership.Tree, live *os.Root) (notes, re
 			return in.Rename(cacheFile, disabledCacheFile)
 		case settingsFile().MatchString(name) || path.Ext(name) == ".php":
 			text := ownership.ReadText(in, e.Name(), MaxFile)
-			if service := serviceIn(name, text); service != "" {
+			if service := serviceIn(name, text); service != "" && (live == nil || !bytes.Equal(text, ownership.ReadText(live, name, MaxFile))) {
 				reasons = append(reasons, "the settings in "+name+" share "+service+" with the original")
 			}
 		}

@@ -1,74 +1,103 @@
 package appurl
 
 import (
+	"context"
+	"io/fs"
+	"os"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
 
+	"iwx/lib/archive"
+	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
 	"iwx/lib/sys/input"
 )
 
-// This file keeps the address of an existing site whose files a clone replaces.
+// This file keeps the address and the settings of an existing site whose files a clone replaces.
 
 var (
-	// wholeSetting matches a line that sets an address and does nothing else. Its groups are the name in PHP or in .env.
-	wholeSetting = input.Pattern(`^\s*(?:(?:defined\('\w+'\) \|\| )?define\(\s*['"]|const\s+)(WP_HOME|WP_SITEURL|WP_CONTENT_URL)\b[^;]*://[^;]*;\s*(?://.*\s*)?$|` +
-		`^(WP_HOME|WP_SITEURL|APP_URL)=.*://`)
+	addressDefinition = input.Pattern(`(?m)^(?:defined\('\w+'\) \|\| )?define\(\s*['"]WP_(?:HOME|SITEURL)\b[^;\n]*://[^;\n]*;.*\n`)
 
-	tablePrefix = input.Pattern(`(?m)^\s*(?:\$table_prefix|DB_PREFIX)\s*=\s*['"]?(\w*)`)
+	tablePrefix  = input.Pattern(`(?m)^\s*(?:\$table_prefix|DB_PREFIX|public \$dbprefix|\$wgDBprefix|\$CFG->prefix|'table_prefix')\s*=>?[ \t]*['"]?(\w*)`)
+	drupalPrefix = input.Pattern(`(?m)^\s*'prefix'\s*=>\s*['"](\w*)`)
+
+	neverCode = input.Pattern(`/(\.env[^/]*|wp-config\.php|LocalSettings\.php|\w+\.local\.(php|py)|etc/(env\.php|local\.xml)|parameters\.ya?ml)$`)
+	topConfig = input.Pattern(`^(.*?)(/config)?/config(uration)?\.php$`)
 )
 
-// settingIn returns the name of the address that a line sets, or "".
-func settingIn(line string) string {
-	m := wholeSetting().FindStringSubmatch(line)
-	if m == nil {
-		return ""
+// WithoutAddress removes the address from a wp-config.php, so that WordPress takes the one in its database.
+func WithoutAddress(text []byte) []byte {
+	text = addressDefinition().ReplaceAll(text, nil)
+	if addressSetting().Match(text) {
+		return text
 	}
-	return m[1] + m[2]
+	return []byte(strings.Replace(string(text), "// "+addressMark+"\n", "", 1))
 }
 
-// Keep returns a result of SetInWordPress or SetInEnv with the address lines of own, the file that it replaces. source is
-// the site that the text came from. With inDatabase, WordPress finds its address in its database, so it gets no
-// definition that own lacks.
-func Keep(text, own []byte, source *site.Site, inDatabase bool) []byte {
-	ownLines, ofSource := map[string][]string{}, Pattern(source)
-	for line := range strings.Lines(string(own)) {
-		if name := settingIn(line); name != "" && !ofSource.MatchString(line) {
-			ownLines[name] = append(ownLines[name], strings.TrimSuffix(line, "\n")+"\n")
-		}
+// WithPrefixOf returns a settings file with the table prefix that another version of it sets.
+func WithPrefixOf(name string, text, other []byte) []byte {
+	setting := tablePrefix()
+	if path.Base(name) == "settings.php" {
+		setting = drupalPrefix()
 	}
-	var lines []string
-	isOwn := true // Every address line is one of own.
-	for line := range strings.Lines(string(text)) {
-		name := settingIn(line)
-		switch {
-		case len(ownLines[name]) > 0:
-			line, ownLines[name] = ownLines[name][0], ownLines[name][1:]
-		case inDatabase && (name == "WP_HOME" || name == "WP_SITEURL") && strings.HasPrefix(line, "define"):
-			continue
-		case name != "":
-			isOwn = false
-		}
-		lines = append(lines, line)
+	at, wanted := setting.FindSubmatchIndex(text), setting.FindSubmatch(other)
+	if at == nil || wanted == nil {
+		return text
 	}
-	if isOwn && !strings.Contains(string(own), addressMark) {
-		lines = slices.DeleteFunc(lines, func(line string) bool { return strings.HasSuffix(line, " "+addressMark+"\n") })
-	}
-	return []byte(strings.Join(lines, ""))
+	return slices.Concat(text[:at[2]], wanted[1], text[at[3]:])
 }
 
-// TablePrefix returns the prefix of the tables that a wp-config.php or .env sets, or "".
-func TablePrefix(text []byte) string {
-	match := tablePrefix().FindSubmatch(text)
-	if match == nil {
-		return ""
-	}
-	return string(match[1])
-}
-
-// IsSettingsFile reports whether a file has the settings of a common application.
+// IsSettingsFile reports whether a file has the name that a common application gives to its settings.
 func IsSettingsFile(name string) bool { return settingsFile().MatchString(name) }
+
+// IsNeverCode reports whether the path of a settings file rules out that it is part of the application. Deeper in one, a
+// config.php or settings.php is usually a page or a class.
+func IsNeverCode(name, docroot string) bool {
+	match := topConfig().FindStringSubmatch(name)
+	return neverCode().MatchString(name) || match != nil && ownership.Within(docroot, match[1])
+}
+
+// IsVariant reports whether a file overrides a settings file beside it, as .env.local does.
+func IsVariant(name, of string) bool {
+	stem := func(name string) string {
+		first, _, _ := strings.Cut(strings.TrimPrefix(path.Base(name), "."), ".")
+		return first
+	}
+	return IsSettingsFile(name) && neverCode().MatchString(name) && stem(name) == stem(of)
+}
+
+// IsLibrary reports whether a directory holds only code that others have written.
+func IsLibrary(dir string) bool { return libraries().MatchString(dir) }
+
+// IsSettingsCache reports whether Laravel, Symfony or Magento has compiled its settings into a path.
+func IsSettingsCache(tree ownership.Tree, name string) bool {
+	if top, found := strings.CutSuffix(name, "/var/cache"); found {
+		return tree.Has(top+"/bin/console") || tree.Has(top+"/bin/magento")
+	}
+	return strings.HasSuffix(name, "/bootstrap/cache/config.php")
+}
+
+// DropSettingsCaches deletes the compiled settings in a tree that only root can reach, and returns their paths. The
+// applications work without them.
+func DropSettingsCaches(ctx context.Context, tree ownership.Tree) (dropped []string, err error) {
+	err = archive.WalkIn(tree.Dir, ".", func(in *os.Root, dir string, e fs.DirEntry) error {
+		name := path.Join(dir, e.Name())
+		if IsSettingsCache(tree, name) {
+			dropped = append(dropped, name)
+			if err := in.RemoveAll(e.Name()); err != nil {
+				return err
+			}
+			return fs.SkipDir
+		}
+		if e.IsDir() && IsLibrary(name) {
+			return fs.SkipDir
+		}
+		return ctx.Err()
+	})
+	return dropped, err
+}
 
 // KeepURL gives the URLs of source in a text the scheme and host that own, the file that it replaces, has for target.
 // The text stays as it is if own has no such URL, or leads to source on purpose.

@@ -206,12 +206,20 @@ var (
 	passwordFile      = input.Pattern(`\A(?:\s*(?:#|[^:\s]+:).*)*\s*\z`)
 )
 
+// PasswordFiles returns the absolute paths of the files with users and groups that a .htaccess names.
+func PasswordFiles(htaccess []byte) (names []string) {
+	for _, m := range passwordDirective().FindAllSubmatch(htaccess, -1) {
+		names = append(names, string(m[1]))
+	}
+	return names
+}
+
 // claimPasswordFiles claims the files with the users and groups of a .htaccess, without which its directory gives only
 // errors. They are often hidden in the home, so their content has to show that they are nothing else.
 func (v *view) claimPasswordFiles(settled *Map, root *os.Root, htaccess []byte) {
-	for _, m := range passwordDirective().FindAllSubmatch(htaccess, -1) {
-		v.noteUse(string(m[1]), false)
-		target, _ := v.Resolve(string(m[1]))
+	for _, name := range PasswordFiles(htaccess) {
+		v.noteUse(name, false)
+		target, _ := v.Resolve(name)
 		if !IsContent(target) || settled.Of(v.Site, target) != Unassigned {
 			continue
 		}
