@@ -408,6 +408,10 @@ sub vcl_backend_response {
 		set beresp.storage = storage.pages;
 		return (deliver);
 	}
+	# A probe runs no program, so its status 500 comes from the site's rules, which then admit nobody.
+	if (bereq.uncacheable && beresp.status == 500) {
+		return (error(596));
+	}
 	if (beresp.status >= 500) {
 		return (error(500));
 	}
