@@ -139,6 +139,13 @@ func (p *Plan) resolve(f archive.Field, part, want reflect.Value, isNew bool) re
 			s.Closed = slices.Concat(s.Closed, lists.Filter(p.Private[name], func(pattern string) bool { return !slices.Contains(s.Closed, pattern) }))
 		}
 		is = reflect.ValueOf(s.Closed)
+		if p.Op == Apply && !isNew { // The patterns for an inner site follow that site.
+			described := wanted.Interface().([]string)
+			missing := func(pattern string) bool {
+				return site.IsNestedPattern(pattern) && !slices.Contains(described, pattern)
+			}
+			wanted = reflect.ValueOf(slices.Concat(described, lists.Filter(s.Closed, missing)))
+		}
 	case "archive.Account.MailGrants": // Only the administrator's own file names a grant.
 		takes = p.Op == Apply
 	case "mail.Address.SendAs": // Another domain may be, or may have become, somebody else's.

@@ -149,6 +149,9 @@ func (e *Editor) Check(ctx context.Context, ch *Change) (warnings []string, err 
 // prepare adds the other sites of the same users to a change, and checks it. It returns the sites before the
 // change, by domain.
 func (e *Editor) prepare(ctx context.Context, ch *Change) (before map[string]*state.SiteRow, warnings []string, err error) {
+	if err := e.followNestedSites(ctx, ch); err != nil {
+		return nil, nil, err
+	}
 	users, err := e.shareSettings(ctx, ch)
 	if err == nil {
 		before, err = e.storedSites(ctx, ch.Specs)

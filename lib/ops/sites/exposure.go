@@ -24,16 +24,21 @@ import (
 // snapshot. The caller then compares the site's answers around the whole operation. It fails if a web application has kept the
 // new files private, and the site would serve them.
 func (e *Editor) ExchangeFiles(ch *Change, source, after *site.Site) error {
-	if ch.exchanged == nil {
-		ch.exchanged = map[string]bool{}
-	}
-	ch.exchanged[after.Domain] = true
+	ch.skipComparison(after.Domain)
 	if after.Suspended || !sitecheck.Publishes(e.Root, source, after) {
 		return nil
 	}
 	return fault.Hint(publishingError(source, after),
 		"set the application first: iwx-site program set %[1]s %[2]s --web -- COMMAND\n"+
 			"or keep the site offline until you have checked its files: iwx-site suspend %[1]s", after.Domain, source.WebApplication().Name)
+}
+
+// skipComparison keeps Commit from comparing the answers of a site, because that is done elsewhere.
+func (ch *Change) skipComparison(domain string) {
+	if ch.exchanged == nil {
+		ch.exchanged = map[string]bool{}
+	}
+	ch.exchanged[domain] = true
 }
 
 // edits returns the existing sites of a change that keep their files. before has the sites before the change, by domain.
