@@ -38,6 +38,7 @@ type watched struct {
 	domain        string     // of the site after the change
 	isEdit        bool       // its files stay the same
 	isNewName     bool       // before is another site
+	source        string     // the domain of that site, if its files replace those of an existing one
 	imported      *Import    // nil unless it replaces an existing virtual host
 	wasSuspended  bool
 	hasRules      bool                     // it seems to protect something

@@ -75,7 +75,7 @@ func TestTargetsAreBounded(t *testing.T) {
 		files[fmt.Sprint(i, "/old.sql")] = "x"
 	}
 	s := siteWith(t, files)
-	if got := len(findTargets(t.Context(), "", s, s, templateRules{})); got > 1+maxDirectories+maxFiles+maxInternal {
+	if got := len(findTargets(t.Context(), "", s, s, templateRules{})); got > 2+maxDirectories+maxFiles+maxInternal {
 		t.Errorf("got %d targets", got)
 	}
 }

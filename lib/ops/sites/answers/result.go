@@ -27,6 +27,7 @@ type Finding struct {
 	// These are only set for something that is opened.
 	Protected    site.ProtectedPath
 	WasSuspended bool // the site was offline before its files were replaced
+	IsSingleFile bool // the site's new files open only a few such files, which can be closed by name
 
 	undo string // the command that takes a change of the web application back
 }
@@ -48,7 +49,7 @@ func (w *Watch) Foreseen() (result Result) {
 		return result
 	}
 	for _, s := range w.sites {
-		result.addOpened(s, s.opened(w.server.Root))
+		result.addOpened(w.server.Root, s, s.opened(w.server.Root))
 		s.report(&result.Unchecked, s.unchecked())
 	}
 	return result
@@ -58,7 +59,7 @@ func (w *Watch) Foreseen() (result Result) {
 func (w *Watch) judge(ctx context.Context, began time.Time) (result Result) {
 	for _, s := range w.sites {
 		opened, unchecked := s.opened(w.server.Root), s.unchecked()
-		result.addOpened(s, opened)
+		result.addOpened(w.server.Root, s, opened)
 		s.report(&result.Unchecked, unchecked)
 		if opened == nil && unchecked == "" {
 			s.report(&result.Doubts, s.doubt())
@@ -79,17 +80,22 @@ func (s *watched) report(list *[]Finding, text string) {
 	}
 }
 
-func (r *Result) addOpened(s *watched, opened []*target) {
+func (r *Result) addOpened(root string, s *watched, opened []*target) {
+	single := s.opensSingleFiles(root, opened)
 	for _, t := range opened {
 		text := fmt.Sprintf("%s was protected (status %d), but is served after this change", t.is.asked, t.was.status)
 		if t.was.works() { // A program has answered in its place.
 			text = t.is.asked + " was protected, but is served after this change"
 		}
+		if s.source != "" {
+			text = fmt.Sprintf("%s is protected on %s, but %s is not", t.oldPath, s.source, t.is.asked)
+		}
 		if t.kind == newSecret {
 			text = "visitors can download the variables file at " + t.is.asked
 		}
 		protected := site.ProtectedPath{Path: t.newPath, Status: t.was.status, IsFile: t.isFile()}
-		r.Opened = append(r.Opened, Finding{Domain: s.domain, Text: text, Protected: protected, WasSuspended: s.wasSuspended})
+		finding := Finding{Domain: s.domain, Text: text, Protected: protected, WasSuspended: s.wasSuspended, IsSingleFile: single}
+		r.Opened = append(r.Opened, finding)
 	}
 }
 

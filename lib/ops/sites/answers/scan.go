@@ -49,21 +49,25 @@ func (s *search) scan(ctx context.Context, docroot string, closed []*regexp.Rege
 	candidates = valuableFirst(candidates, func(name string) string { return name })
 
 	known := len(s.files)
+	var ruledScripts, singleFiles []string
 	for _, re := range closed {
 		s.addSamples(deniedFile, docroot, below("/", candidates), re)
+		matching := lists.Filter(below("/", scripts), re.MatchString)
+		ruledScripts = append(ruledScripts, matching[:min(len(matching), scriptsPerRule)]...)
 	}
 	rules := lists.Filter(webconf.Rules(settings), func(r webconf.Rule) bool { return !strings.HasPrefix(r.Name, "php_") })
 	slices.SortStableFunc(rules, func(a, b webconf.Rule) int { return strings.Count(a.File, "/") - strings.Count(b.File, "/") })
-	local := map[string]bool{} // by file
+	local, admitsSome := map[string]bool{}, map[string]bool{} // by file
 	for _, rule := range rules {
+		admitsSome[rule.File] = admitsSome[rule.File] || rule.CoversDirectory() && rule.Pattern == ""
 		local[rule.File] = local[rule.File] || rule.CoversDirectory() && rule.AdmitsLocal()
 	}
 	ctx, cancel := context.WithTimeout(ctx, matchLimit)
 	defer cancel()
-	var ruledScripts []string
 	for i, rule := range rules {
+		deniesAll := rule.Pattern != "" && !admitsSome[rule.File]
 		if rule.CoversDirectory() {
-			page := target{kind: guardedPage, closed: rule.Pattern != "", admitsLocal: local[rule.File]}
+			page := target{kind: guardedPage, closed: deniesAll, admitsLocal: local[rule.File]}
 			dir := path.Join(docroot, path.Dir(rule.File))
 			if s.newRoot != "" && host.Within(s.newRoot, dir) { // The rule stays behind above the new document root.
 				dir = s.newRoot
@@ -77,7 +81,13 @@ func (s *search) scan(ctx context.Context, docroot string, closed []*regexp.Rege
 		if scope == nil {
 			continue
 		}
+		s.isShut = s.isShut || deniesAll && scope.MatchString("/") && scope.MatchString(absentPath)
 		dir := path.Dir("/" + rule.File)
+		if rule.Pattern != "" {
+			singleFiles = append(singleFiles, fewMatches(scope, slices.Concat(below(dir, candidates), below(dir, scripts)))...)
+		} else if !rule.CoversDirectory() {
+			s.addLimitedPage(rule)
+		}
 		ruledScripts = append(ruledScripts, s.addRuled(docroot, rule, scope, below(dir, candidates), below(dir, scripts))...)
 	}
 	s.addMatched(docroot, below("/", candidates), below("/", scripts))
@@ -86,6 +96,32 @@ func (s *search) scan(ctx context.Context, docroot string, closed []*regexp.Rege
 	s.addInternal(docroot, hidden, scripts)
 	for _, name := range ruledScripts { // They come last, since some are already known to be safe to run.
 		s.add(&s.scripts, target{kind: guardedPage, mustNotRun: true}, path.Join(docroot, name), "")
+	}
+	for _, name := range singleFiles {
+		single := target{kind: guardedFile, mustNotRun: true}
+		if script().MatchString(name) {
+			single.kind = guardedPage
+		}
+		s.add(&s.scripts, single, path.Join(docroot, name), "")
+	}
+}
+
+// addLimitedPage adds the URL at which a rewrite rule with conditions begins to apply. It need not be that of a file, and an
+// application that takes over the site would answer there.
+func (s *search) addLimitedPage(rule webconf.Rule) {
+	if rule.Name != "rewriterule" || s.newRoot != "" {
+		return
+	}
+	for _, pattern := range []string{rule.Scope, strings.TrimPrefix(rule.Hint, "(?i)")} {
+		rest, isAnchored := strings.CutPrefix(pattern, "^")
+		re := webconf.Compile(rest)
+		if !isAnchored || re == nil {
+			continue
+		}
+		if prefix, _ := re.LiteralPrefix(); len(prefix) > 1 && prefix[0] == '/' {
+			page := &target{kind: frontPage, oldPath: prefix, newPath: prefix, speculative: true, mustNotRun: true}
+			s.guesses = append(s.guesses, s.withAbsent(page)...)
+		}
 	}
 }
 

@@ -32,6 +32,9 @@ const (
 	matchLimit     = 2 * time.Second // for matching all rules
 )
 
+// absentPath is a URL that no site has, so only a rule over the whole site denies it.
+const absentPath = "/iwx-comparison-absent"
+
 // kind says why a URL is requested.
 type kind int
 
@@ -51,6 +54,7 @@ type target struct {
 	oldPath, newPath string
 	name             string // a new alias to request it from after the change; "" for the site's domain
 	was, is          reply
+	absent           *target // of the front page: the request for absentPath; may be nil
 
 	speculative bool // no rule is known to protect it
 	named       bool // a virtual host names this URL, which need not be that of a file
@@ -65,6 +69,12 @@ func (t *target) isFile() bool { return t.kind >= guardedFile }
 
 func (t *target) wasWorking() bool { return t.kind == frontPage && t.was.works() }
 
+// isWalled reports whether this is the front page of a site that turned the visitor away from every URL.
+func (t *target) isWalled() bool {
+	isRefused := t.was.status == http.StatusUnauthorized || t.was.status == http.StatusForbidden
+	return isRefused && t.absent != nil && t.absent.was.status == t.was.status
+}
+
 func (t *target) wasProtected() bool {
 	if t.recorded {
 		return true
@@ -74,8 +84,8 @@ func (t *target) wasProtected() bool {
 		return false
 	case newSecret:
 		return true
-	case frontPage: // Status 403 usually means that it has no index file.
-		return t.was.status == http.StatusUnauthorized
+	case frontPage: // On its own, status 403 usually means that it has no index file.
+		return t.was.status == http.StatusUnauthorized || t.isWalled()
 	case valuableFile:
 		if t.was.program != "" {
 			return true
@@ -90,7 +100,7 @@ func (t *target) wasProtected() bool {
 }
 
 func (t *target) isOpened() bool {
-	if t.is.isFallback && t.was.status != http.StatusUnauthorized && !t.named {
+	if t.is.isFallback && t.was.status != http.StatusUnauthorized && !t.named && !t.isWalled() {
 		return false // Only the real program can tell whether it has anything there.
 	}
 	return t.wasProtected() && t.is.served
@@ -197,6 +207,7 @@ type search struct {
 	movesUp  bool             // the new document root contains the old one
 	template templateRules    // of the virtual host before the change
 	reopened []*regexp.Regexp // the patterns that the administrator has stopped closing
+	isShut   bool             // a rule denies the whole document root to everybody
 	seen     map[string]bool  // by URL path
 	pages    []*target
 	files    []*target
@@ -218,7 +229,8 @@ func findTargets(ctx context.Context, root string, before, after *site.Site, tem
 	var closed []*regexp.Regexp
 	for _, pattern := range before.Closed {
 		re := webconf.Compile(pattern)
-		if re != nil && (!isSameSite || slices.Contains(after.Closed, pattern)) {
+		isForOthers := !isSameSite && !site.IsNestedPattern(pattern) // An inner site answers for its own files.
+		if re != nil && (isForOthers || slices.Contains(after.Closed, pattern)) {
 			closed = append(closed, re)
 		} else if re != nil {
 			s.reopened = append(s.reopened, re)
@@ -247,17 +259,34 @@ func findTargets(ctx context.Context, root string, before, after *site.Site, tem
 // frontPages returns the front page, and its former URL if the new document root was a subdirectory.
 func (s *search) frontPages(isSameSite bool) []*target {
 	front := &target{kind: frontPage, oldPath: "/", newPath: "/"}
+	front.closed = s.isShut
+	list := s.withAbsent(front)
 	if s.newRoot == "" {
-		return []*target{front}
+		return list
 	}
 	formerPath := s.old.pathOf(s.newRoot)
 	if formerPath == "" && !isSameSite {
 		front.kind = controlPage
 	}
 	if formerPath == "" || formerPath == "/" {
+		return list
+	}
+	return append(list, s.withAbsent(&target{kind: frontPage, oldPath: formerPath + "/", newPath: "/", speculative: true})...)
+}
+
+// withAbsent returns a front page and the request that tells whether a rule covers all URLs below it.
+func (s *search) withAbsent(front *target) []*target {
+	if s.isReopened(front.oldPath) {
 		return []*target{front}
 	}
-	return []*target{front, {kind: frontPage, oldPath: formerPath + "/", newPath: "/", speculative: true}}
+	front.absent = &target{kind: controlPage, speculative: true, mustNotRun: true}
+	front.absent.oldPath, front.absent.newPath = path.Join(front.oldPath, absentPath), absentPath
+	return []*target{front, front.absent}
+}
+
+// isReopened reports whether the administrator has stopped closing a URL path.
+func (s *search) isReopened(urlPath string) bool {
+	return slices.ContainsFunc(s.reopened, func(re *regexp.Regexp) bool { return re.MatchString(urlPath) })
 }
 
 // withAliases adds a copy of the targets for each alias that is new, since a rule may depend on the name.
@@ -301,7 +330,7 @@ func (s *search) add(list *[]*target, t target, file, suffix string) {
 	s.seen[newPath] = true
 	t.newPath = strings.TrimSuffix(newPath, suffix) + suffix
 	t.oldPath = strings.TrimSuffix(cmp.Or(s.old.pathOf(file), newPath), suffix) + suffix
-	if !slices.ContainsFunc(s.reopened, func(re *regexp.Regexp) bool { return re.MatchString(t.oldPath) }) {
+	if !s.isReopened(t.oldPath) {
 		*list = append(*list, &t)
 	}
 }
@@ -312,6 +341,9 @@ func (s *search) wasInReach(file string) bool { return s.served && s.old.pathOf(
 // isStandIn reports whether the answer for a directory cannot be its content, and is that of an application which answers
 // any URL. That is so if the directory is gone, or if nobody was meant to visit it and the site no longer serves files.
 func (t *target) isStandIn(root string, after *site.Site) bool {
+	if t.kind == frontPage {
+		return t.closed && !after.ServesFiles()
+	}
 	if t.kind != guardedPage || t.named {
 		return false
 	}
