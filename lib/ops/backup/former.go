@@ -406,5 +406,5 @@ func (c *crossing) printRollback(sc scope) error {
 			return err
 		}
 	}
-	return nil
+	return c.printForecasts(c.beginForecasts([]*site.Site{c.site}, sc), c.staged, sc)
 }

@@ -198,7 +198,7 @@ func (r *Recovery) replaceSite(present []*site.Site, live *ownership.Map, wanted
 			missing = root
 			return nil
 		case r.DryRun:
-			err = r.printRollback(s, found, dir, sc)
+			err = errors.Join(r.printRollback(s, found, dir, sc), r.printForecasts(r.beginForecasts(present, sc), then, sc))
 		default:
 			err = r.swapIn(then, found, sc)
 		}
@@ -239,9 +239,10 @@ func (r *Recovery) rollBack(s *site.Site, found snapshot.Copy, dir string, sc sc
 	if err != nil {
 		return err
 	}
-	// A dry run only needs the files if the snapshot may lack a document root, or has a site that has departed.
+	// A dry run only needs the files if the snapshot may lack a document root or a rule, or has a site that has departed.
+	forecasts := r.beginForecasts(list, sc)
 	rootChanged := slices.ContainsFunc(list, func(s *site.Site) bool { return r.formerRoot(s) != s.RelativeRoot() })
-	if r.DryRun && !rootChanged && len(departed) == 0 {
+	if r.DryRun && !rootChanged && len(departed) == 0 && len(forecasts) == 0 {
 		return r.printRollback(s, found, dir, sc)
 	}
 	return r.extract(s, found, func(stage staged) error {
@@ -254,7 +255,7 @@ func (r *Recovery) rollBack(s *site.Site, found snapshot.Copy, dir string, sc sc
 		case err != nil:
 			return err
 		case r.DryRun:
-			return r.printRollback(s, found, dir, sc)
+			return errors.Join(r.printRollback(s, found, dir, sc), r.printForecasts(forecasts, then, sc))
 		case r.exists(s.Dir):
 			return r.swapIn(then, found, sc)
 		}

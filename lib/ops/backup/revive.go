@@ -38,10 +38,14 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 		r.stopAt(former.Seq) // later snapshots have what the purge has left
 		damaged = errors.Join(r.restoreRoot(*s), r.restoreDump(s))
 	}
+	opened := r.suspendIfOpened(former, s)
 	if r.DryRun {
 		what := "its settings"
 		if s.Database != "" {
 			what += " and database " + s.Database
+		}
+		if opened != nil {
+			what += ", and suspend it, because its template no longer denies what it did"
 		}
 		return s, hadHome, r.Printf("would re-create site %s with user %s and %s\n", s.Domain, s.User, what)
 	}
@@ -69,7 +73,7 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 		r.Warnf("the mail of %s was not restored, because the domain has been added again since the deletion", domain)
 		r.Hint("to restore it from a snapshot of that time: iwx-backup restore --mail-domain " + domain + " --at TIME")
 	}
-	return s, hadHome, errors.Join(err, dumps.failed, damaged, x.Finish())
+	return s, hadHome, errors.Join(err, dumps.failed, damaged, x.Finish(), opened)
 }
 
 // purgedMail restores the messages of the mail domains that have returned with a purged account.

@@ -299,6 +299,9 @@ func (e *Editor) Delete(ctx context.Context, rows []state.SiteRow, ch state.Site
 		row := &rows[i]
 		whole := row.WithAccount || slices.Contains(ch.DeletedAccounts, row.User)
 		if !row.Deleted || row.Purge != ch.Purge || row.WithAccount != whole {
+			if !row.IsParked() { // If it returns, its answers are compared with these.
+				row.RememberServed(&row.Spec)
+			}
 			row.Deleted, row.Purge, row.WithAccount = true, ch.Purge, whole
 			ch.Specs = append(ch.Specs, row.Spec)
 		}

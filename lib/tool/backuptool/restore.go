@@ -183,7 +183,7 @@ func (v *restoreVerb) watchAnswers(c *cli.Context, server *local.Server, r *back
 			compared.Warn(server, wayBack(r, list))
 			return nil
 		}
-		opened := compared.Opened
+		opened := cascade.CloseSingleFiles(c, server, compared.Opened)
 		compared.Opened = nil
 		compared.Warn(server, "")
 		for i, other := range list { // A suspended site needs no restart on the way back.

@@ -3,6 +3,8 @@ package cascade
 import (
 	"context"
 	"errors"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,6 +13,8 @@ import (
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/answers"
 	"iwx/lib/ops/sites/plan"
+	"iwx/lib/queue"
+	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
@@ -45,6 +49,29 @@ func SuspendOpened(ctx context.Context, server *local.Server, opened []answers.F
 	return errors.Join(wrong...)
 }
 
+// CloseSingleFiles closes the files by name in each site that has opened only a few of them, so that it can stay online.
+// It returns the other findings, for SuspendOpened, or all of them if that has failed.
+func CloseSingleFiles(ctx context.Context, server *local.Server, opened []answers.Finding) []answers.Finding {
+	groups := lists.Group(opened, func(f answers.Finding) bool { return f.IsSingleFile })
+	single := groups[true]
+	if len(single) == 0 {
+		return opened
+	}
+	patternOf := func(f answers.Finding) string { return "^" + regexp.QuoteMeta(f.Protected.Path) + "(/|$)" }
+	err := editOpened(context.WithoutCancel(ctx), server, single, "closed paths of", func(s *site.Site, f answers.Finding) {
+		s.Closed = lists.AppendNew(slices.Clip(s.Closed), patternOf(f))
+	})
+	if err != nil {
+		server.Warnf("cannot close the files on all servers: %s", fault.Message(err))
+		return opened
+	}
+	for _, f := range single {
+		server.Notef("%s%s stays closed, although the restored files do not deny it; to serve it: iwx-site edit %[1]s --no-close %[3]s",
+			f.Domain, f.Protected.Path, queue.Quote(patternOf(f)))
+	}
+	return groups[false]
+}
+
 // SuspensionError says that a site was suspended because its new files open something.
 func SuspensionError(domain, repair string) error {
 	return fault.Hint(fault.New(fault.Failed, "site %s has its new files, and has been suspended", domain),
@@ -53,6 +80,17 @@ func SuspensionError(domain, repair string) error {
 }
 
 func suspendOpened(ctx context.Context, server *local.Server, opened []answers.Finding) error {
+	return editOpened(ctx, server, opened, "suspended", func(s *site.Site, finding answers.Finding) {
+		s.RememberProtected(finding.Protected)
+		if !finding.WasSuspended {
+			s.SetSuspended(true)
+		}
+	})
+}
+
+// editOpened calls edit for each finding with its site, and waits until all servers have the change. done begins the
+// message.
+func editOpened(ctx context.Context, server *local.Server, opened []answers.Finding, done string, edit func(*site.Site, answers.Finding)) error {
 	editor, err := sites.Lock(ctx, server)
 	if err != nil {
 		return err
@@ -67,27 +105,27 @@ func suspendOpened(ctx context.Context, server *local.Server, opened []answers.F
 		}
 		s := row.Site
 		for _, finding := range opened {
-			if finding.Domain != domain {
-				continue
-			}
-			s.RememberProtected(finding.Protected)
-			if !finding.WasSuspended {
-				s.SetSuspended(true)
+			if finding.Domain == domain {
+				edit(&s, finding)
 			}
 		}
-		p.DropBadCertificate(&s)
+		if s.Suspended {
+			p.DropBadCertificate(&s)
+		}
 		if err := p.Update(row, s); err != nil {
 			return err
 		}
 	}
 	w := await.Flags{Asked: true, Timeout: time.Minute}
-	seq, err := Commit(ctx, editor, p.Change, "suspended "+strings.Join(domains, ", "), w)
+	seq, err := Commit(ctx, editor, p.Change, done+" "+strings.Join(domains, ", "), w)
 	if err != nil {
 		return err
 	}
 	_ = answers.AwaitReload(ctx, server) // This only skips the interval. Await reports a failure.
 	for i := range p.Change.Specs {
-		sites.PauseDatabases(ctx, server, &p.Change.Specs[i].Site)
+		if s := &p.Change.Specs[i].Site; s.Suspended {
+			sites.PauseDatabases(ctx, server, s)
+		}
 	}
 	return Await(ctx, editor, seq, w)
 }
