@@ -1,6 +1,8 @@
 package migrate
 
 import (
+	"errors"
+
 	"iwx/lib/archive/reconcile"
 	"iwx/lib/ops/sites/answers"
 	"iwx/lib/ops/sites/cascade"
@@ -25,8 +27,11 @@ func (r *run) watchAnswers() *answers.Watch {
 // left as it is than suspended afterwards.
 func (r *run) checkStaysProtected() error {
 	live := r.replacedSite
-	if live == nil || live.OwnSettings().Suspended || r.Publish || r.target.keepsAllRules {
+	if live == nil || live.OwnSettings().Suspended || r.Publish {
 		return nil
+	}
+	if err := r.checkSourceRules(); err != nil || r.target.keepsAllRules {
+		return err
 	}
 	why := answers.Predict(r.ctx, r.server, live, r.original, r.target.protected)
 	if why == "" && r.target.lostRule != "" {
@@ -56,4 +61,5 @@ func (r *run) compareAnswers(pages *answers.Watch) {
 	}
 	compared.Warn(r.server, wayBack)
 	r.result.Opened = cascade.SuspendOpened(r.ctx, r.server, opened, repair)
+	r.result.Opened = errors.Join(r.result.Opened, r.compareWithSource())
 }

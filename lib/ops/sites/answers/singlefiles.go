@@ -49,7 +49,7 @@ func fewMatches(re *regexp.Regexp, names []string) (matching []string) {
 // name protects as much as the lost rules did. That is so if the rules denied a few files to everybody, and each of those
 // has been requested. Dumps and index files do not qualify, since they may have further URLs.
 func (s *watched) opensSingleFiles(root string, opened []*target) bool {
-	if s.isEdit || s.isNewName || len(opened) == 0 || len(opened) > maxSingleFiles {
+	if len(s.rules) == 0 || len(opened) == 0 || len(opened) > maxSingleFiles {
 		return false
 	}
 	kept, names := contentOf(root, &s.after.Site)

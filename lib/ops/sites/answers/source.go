@@ -3,6 +3,7 @@ package answers
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"path"
 	"regexp"
 	"slices"
@@ -46,10 +47,15 @@ func (w *Watch) ForecastFor(ctx context.Context, successor *site.Site, files Fil
 // counts if it gets another status, or if a narrower rule denies it to everybody.
 func (s *watched) ignoreWall() {
 	front := s.targets[0]
-	if !front.isWalled() {
+	wall := front.was.status
+	if s.unrehearsed != nil { // The running web server does not get the request for absentPath.
+		wall = s.live[0].was.status
+	} else if !front.isWalled() {
 		return
 	}
-	wall := front.was.status
+	if wall != http.StatusUnauthorized && wall != http.StatusForbidden {
+		return
+	}
 	denied := lists.Filter(patternsOf(lostRules(s.rules, nil)), func(re *regexp.Regexp) bool { return !re.MatchString(absentPath) })
 	for _, pattern := range s.before.Closed {
 		if re := webconf.Compile(pattern); re != nil {
@@ -82,6 +88,7 @@ func WatchRulesAbove(ctx context.Context, server *local.Server, imported []*site
 		s := &watched{before: rendered(server, former), after: asResumed(server, stored), domain: one.Domain}
 		s.isEdit, s.isNewName, s.wasSuspended = true, true, stored.Suspended
 		s.setTargets(ctx, server, &s.after.Site)
+		s.rules, _ = contentOf(server.Root, &former)
 		s.targets[0].kind = controlPage // Its former URL is another site's front page.
 		s.obstacle = fmt.Errorf("no running web server reads %s", path.Join(top, ".htaccess"))
 		w.sites = append(w.sites, s)

@@ -66,7 +66,7 @@ func CloseSingleFiles(ctx context.Context, server *local.Server, opened []answer
 		return opened
 	}
 	for _, f := range single {
-		server.Notef("%s%s stays closed, although the restored files do not deny it; to serve it: iwx-site edit %[1]s --no-close %[3]s",
+		server.Notef("%s%s stays closed, although no rule in its files denies it now; to serve it: iwx-site edit %[1]s --no-close %[3]s",
 			f.Domain, f.Protected.Path, queue.Quote(patternOf(f)))
 	}
 	return groups[false]
