@@ -92,12 +92,15 @@ func (c *change) checkSitesStay() error {
 }
 
 // Edit replaces the records of the set of key with a single record of data. An address replaces the generated ones of
-// both families, and an SPF record leaves other texts alone. If data is "", Edit changes only the TTL. A ttl of nil
-// keeps the TTL. changed is false if the set is like that already.
+// both families, and an SPF record leaves other texts alone. A CNAME and the addresses of a name replace each other. If
+// data is "", Edit changes only the TTL. A ttl of nil keeps the TTL. changed is false if the set is like that already.
 func (z *Zone) Edit(cluster *Defaults, key Key, data string, ttl *uint32) (changed bool, err error) {
 	c, err := z.beginChange(cluster)
 	if err != nil {
 		return false, err
+	}
+	if replaced := c.alternativesTo(key); data != "" && len(replaced) > 0 {
+		return true, c.changeType(replaced, Set{Name: key.Name, Type: key.Type, Data: []string{data}}, ttl)
 	}
 	own, served := c.own(key), findSet(c.before, key)
 	keepsOtherFamily := isAddress(key.Type) && len(own.Data) > 0 && c.servesGenerated(otherFamily(key))
@@ -118,6 +121,24 @@ func (z *Zone) Edit(cluster *Defaults, key Key, data string, ttl *uint32) (chang
 		own.Follows = true
 	}
 	return true, c.put(own, ttl)
+}
+
+// alternativesTo returns the served addresses of a name if key is for a CNAME, and its CNAME if key is for an address.
+func (c *change) alternativesTo(key Key) (list []Set) {
+	for _, set := range c.before {
+		isAlternative := key.Type == "CNAME" && isAddress(set.Type) || isAddress(key.Type) && set.Type == "CNAME"
+		if set.Name == key.Name && isAlternative {
+			list = append(list, set)
+		}
+	}
+	return list
+}
+
+// changeType stores set in place of the sets replaced, which have other types. It takes their TTL if ttl is nil.
+func (c *change) changeType(replaced []Set, set Set, ttl *uint32) error {
+	set.TTL = replaced[0].TTL
+	c.Reset(set.Name, "A", "AAAA", "CNAME")
+	return c.put(set, ttl)
 }
 
 // SetTTL gives all records of a name a TTL, or all in the zone if name is "". It returns how many records have changed.

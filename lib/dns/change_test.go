@@ -48,6 +48,12 @@ func TestChanges(t *testing.T) {
 		{"edit www A 192.0.2.1|edit www A 192.0.2.80", "www", "A 192.0.2.80, AAAA 2001:db8::80"},
 		{"delete www AAAA|add www AAAA 2001:db8::1", "www", "A 192.0.2.80, AAAA 2001:db8::1"},
 		{"delete www|add www CNAME example.net|delete www CNAME", "www", "A 192.0.2.80, AAAA 2001:db8::80"},
+		{"edit www CNAME example.net", "www", "CNAME example.net."},
+		{"add shop A 192.0.2.1|add shop AAAA 2001:db8::1|edit shop CNAME example.net", "shop", "CNAME example.net."},
+		{"add shop CNAME example.net|edit shop A 192.0.2.1", "shop", "A 192.0.2.1"},
+		{"edit www A 192.0.2.1|edit www CNAME example.net|edit www AAAA 2001:db8::1", "www", "AAAA 2001:db8::1"},
+		{"edit www CNAME example.net|edit www A 192.0.2.80", "www", "A 192.0.2.80, AAAA 2001:db8::80"},
+		{"edit www A 192.0.2.1|edit www CNAME example.net|delete www CNAME", "www", "A 192.0.2.80, AAAA 2001:db8::80"},
 		{"delete www AAAA", "www", "A 192.0.2.80"},
 		{"delete www", "www", ""},
 		{"delete www|add www A 192.0.2.1", "www", "A 192.0.2.1"},
@@ -78,6 +84,18 @@ func TestChanges(t *testing.T) {
 			t.Errorf("%s: %s, want %s", tt.changes, got, tt.want)
 		}
 		mustRender(t, z, around())
+	}
+}
+
+func TestEditToCNAMEDeletesNoOtherRecord(t *testing.T) {
+	for _, name := range []string{"@", "www"} {
+		z := &dns.Zone{Name: "example.org"}
+		if _, err := do(z, "add "+name+" TXT note"); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := do(z, "edit "+name+" CNAME example.net"); err == nil {
+			t.Errorf("%s has become a CNAME: %s", name, at(t, z, name))
+		}
 	}
 }
 
