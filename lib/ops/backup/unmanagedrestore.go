@@ -15,8 +15,8 @@ import (
 
 // This file restores the databases that belong to no site; see unmanaged.go.
 
-// Unmanaged restores a database that iwx did not create as request says, from the newest snapshot that has it unless
-// request.Dump names a file.
+// Unmanaged restores a database that iwx did not create as request says, from the newest snapshot that has its tables
+// unless request.Dump names a file.
 func (r *Recovery) Unmanaged(name string, request sqldump.Request) error {
 	owned, err := readManaged(r.ctx, r.Server)
 	if err != nil {
@@ -62,16 +62,10 @@ func (r *Recovery) unmanagedFromSnapshot(name string, request sqldump.Request, g
 		return err
 	}
 	dump := snapshot.DumpOf(name)
-	copies, err := r.repository.Newest(r.ctx, []string{dump}, r.snapshots, func(snapshot.Copy) bool { return true })
-	if err != nil {
-		return err
+	found, all, err := r.newestDump(name)
+	if err == nil && group == nil && !all.Find(name).HasTables {
+		found, all, err = r.lastWithTables(name, found, all)
 	}
-	found, exists := copies[dump]
-	if !exists {
-		return fault.Hint(r.notFound("database "+name), "see what the snapshots leave out: iwx-backup list\n"+
-			"for the database of a site, name the site too: iwx-backup restore DOMAIN %s", sqldump.UnmanagedSelector(name))
-	}
-	all, err := r.repository.Databases(r.ctx, found.Snapshot)
 	if err != nil {
 		return err
 	}
@@ -100,6 +94,48 @@ func (r *Recovery) unmanagedFromSnapshot(name string, request sqldump.Request, g
 		request.Dump = stage.path(dump)
 		return r.loadUnmanaged(d, all, request, group)
 	}, found)
+}
+
+// newestDump returns the newest dump of an unmanaged database, and the databases in that snapshot.
+func (r *Recovery) newestDump(name string) (found snapshot.Copy, all snapshot.Databases, err error) {
+	dump := snapshot.DumpOf(name)
+	copies, err := r.repository.Newest(r.ctx, []string{dump}, r.snapshots, func(snapshot.Copy) bool { return true })
+	if err != nil {
+		return found, all, err
+	}
+	found, exists := copies[dump]
+	if !exists {
+		return found, all, fault.Hint(r.notFound("database "+name), "see what the snapshots leave out: iwx-backup list\n"+
+			"for the database of a site, name the site too: iwx-backup restore DOMAIN %s", sqldump.UnmanagedSelector(name))
+	}
+	all, err = r.repository.Databases(r.ctx, found.Snapshot)
+	return found, all, err
+}
+
+// lastWithTables is newestDump for a database that may have lost its tables, since its newest dump has none. It returns
+// that one and its databases only if no snapshot has tables.
+func (r *Recovery) lastWithTables(name string, empty snapshot.Copy, newest snapshot.Databases) (snapshot.Copy, snapshot.Databases, error) {
+	copies, err := r.repository.Copies(r.ctx, []string{empty.Path}, r.snapshots...)
+	if err != nil {
+		return empty, newest, err
+	}
+	isEmpty := map[int64]bool{empty.Size: true} // by the size of a dump, so that an unchanged one is looked up once
+	for _, found := range copies {
+		if isEmpty[found.Size] {
+			continue
+		}
+		all, err := r.repository.Databases(r.ctx, found.Snapshot)
+		if err != nil {
+			return empty, newest, err
+		}
+		if all.Find(name).HasTables {
+			r.Notef("database %s last had tables in the snapshot from %s", name, timeText(found.Time))
+			return found, all, nil
+		}
+		isEmpty[found.Size] = true
+	}
+	r.Warnf("database %s had no tables in the snapshot from %s", name, timeText(empty.Time))
+	return empty, newest, nil
 }
 
 // loadUnmanaged restores an unmanaged database from request.Dump, and reports the result. all has it and the others.
