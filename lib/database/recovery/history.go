@@ -206,6 +206,9 @@ func (h *history) inspect(t *logged, kind byte, body []byte, end int64, wanted b
 	} else if kind == tableMapEvent {
 		t.end = 0
 	}
+	if isRowsEvent(kind) && slices.Contains(t.tables, string(body[:6])) {
+		t.changes = true
+	}
 	switch kind {
 	case gtidEvent:
 		number, domain := order.Uint64(body), order.Uint32(body[8:])
@@ -232,8 +235,6 @@ func (h *history) inspect(t *logged, kind byte, body []byte, end int64, wanted b
 					"restore a dump alone, with --at instead of --until")
 			}
 		}
-	case writeRowsEvent, updateRowsEvent, deleteRowsEvent, 30, 31, 32, 166, 167, 168, 169, 170, 171: // Rows are written, updated or deleted.
-		t.changes = t.changes || slices.Contains(t.tables, string(body[:6]))
 	case queryEvent:
 		rest := body[min(13+int(order.Uint16(body[11:])), len(body)):]
 		size := min(int(body[8]), len(rest))
@@ -295,7 +296,7 @@ func (h *history) finish(log *os.File, t logged, offset int64) error {
 		return cannotReplay(t.at, cmp.Or(t.obstacle, "it reaches the database from another one, through a foreign key"))
 	}
 	h.count++
-	n, err := io.Copy(h.out, io.NewSectionReader(log, t.start, t.end-t.start))
+	n, err := h.copyOwnRows(io.NewSectionReader(log, t.start, t.end-t.start))
 	// mariadb-binlog prints no USE for such a statement, so the next ones need a new session.
 	if h.size += n; err == nil && t.unselects {
 		return h.beginLog()
