@@ -15,7 +15,7 @@ import (
 )
 
 // LogLife is how far back a database can be restored to any second.
-const LogLife = 10 * 24 * time.Hour
+const LogLife = sqldump.BaseLife
 
 // Logs are the binary logs on this server: those that its MariaDB has written, and those that it received as a replica.
 type Logs struct {

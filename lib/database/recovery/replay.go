@@ -98,12 +98,15 @@ func Run(ctx context.Context, s *database.Server, of *site.Database, r Replay) (
 		return nil, err
 	}
 	result := &Replayed{Dump: filepath.Join(r.Dir, sqldump.DumpName), Transactions: h.count}
-	if result.Warnings, err = replayIn(ctx, b, of, d, definers(of, c), h, selected, result.Dump); err != nil {
+	result.Warnings = d.ChooseDefiners(of, c, nil, of.Name, s.From[0])
+	warnings, err := replayIn(ctx, b, of, d, append(definers(of, c), d.Definers()...), h, selected, result.Dump)
+	if err != nil {
 		if e := (*database.SQLError)(nil); errors.As(err, &e) { // The hints are about the cluster's server.
 			err = fault.Hint(fault.Errorf("a temporary server cannot load or dump it: %s", e.Text), "restore a dump alone, with --at instead of --until")
 		}
 		return nil, err
 	}
+	result.Warnings = append(result.Warnings, warnings...)
 	return result, os.Chtimes(result.Dump, r.Until, r.Until)
 }
 
@@ -146,7 +149,7 @@ func replayIn(ctx context.Context, b *database.Sandbox, of *site.Database, d *sq
 	if err := sqldump.LoadTables(ctx, loader, d); err != nil {
 		return nil, err
 	}
-	failed, err := sqldump.LoadPrograms(ctx, loader, d, false) // The sandbox runs no events.
+	absent, failed, err := sqldump.LoadProgramsInSandbox(ctx, loader, d)
 	if err == nil {
 		err = s.Exec(ctx, loader.ForAccounts("GRANT BINLOG REPLAY, SET USER ON *.* TO %s")...)
 	}
@@ -172,7 +175,7 @@ func replayIn(ctx context.Context, b *database.Sandbox, of *site.Database, d *sq
 	if !c.Exists(name) {
 		return nil, fault.Hint(fault.New(fault.Failed, "database %s had already been dropped at that time", name), "choose an earlier time")
 	}
-	broken, err := sqldump.DumpTo(ctx, s, of, to, c)
+	broken, err := sqldump.DumpFromSandbox(ctx, s, of, to, c, absent)
 	for _, e := range failed {
 		warnings = append(warnings, "a view, trigger, routine or event was not restored: "+e.Text)
 	}

@@ -95,14 +95,19 @@ func DumpAll(ctx context.Context, s *database.Server, databases []*site.Database
 }
 
 // batchable reports whether a database is likely to fit into a batch, judging by its previous dump, and returns the
-// size of that. Views rule it out: mariadb-dump writes them after all databases.
+// size of that. Views rule it out, since mariadb-dump writes them after all databases, and so does a record of programs.
 func batchable(previous string) (size int64, ok bool) {
 	info, err := os.Stat(previous)
 	if err != nil || info.Size() > smallDump {
 		return 0, errors.Is(err, fs.ErrNotExist)
 	}
 	text, err := os.ReadFile(previous)
-	return info.Size(), err == nil && !bytes.Contains(text, []byte("\n/*!50001 ")) && !bytes.Contains(text, []byte("\n"+notePrefix))
+	for _, start := range []string{"/*!50001 ", notePrefix, recordPrefix} {
+		if bytes.Contains(text, []byte("\n"+start)) {
+			return info.Size(), false
+		}
+	}
+	return info.Size(), err == nil
 }
 
 // dumpBatch dumps databases in one run, and returns those that have to be dumped one by one instead.
@@ -134,6 +139,10 @@ func dumpBatch(ctx context.Context, s *database.Server, databases []*site.Databa
 		return append(rest, databases...)
 	}
 	for i, of := range databases {
+		if !s.Mysql && mayHaveOtherDefiners(dumps[i], of.Name) {
+			rest = append(rest, of)
+			continue
+		}
 		u := openUpdate(dumpPath(s, of))
 		err := keepingReserve(ctx, s, dumpPath(s, of), func(context.Context) error {
 			_, err := s.Unpaused(u, of.Name).Write(append([]byte(preamble(c.Collations[of.Name], omissions{})), dumps[i]...))

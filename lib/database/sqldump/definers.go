@@ -11,13 +11,13 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// This file lets the views and stored programs of an unmanaged database keep their definers. Its dump ends with a record
-// of them, which comes after all text that an application has written; see program.go.
+// This file lets the views and stored programs of a database keep their definers. Its dump ends with a record of them,
+// which comes after all text that an application has written; see program.go. sitedefiners.go has the rules for sites.
 
 // recordPrefix begins the comment with that record, as JSON.
 const recordPrefix = "-- iwx programs: "
 
-// recordPrograms appends the record to a dump, unless there are no programs. file is the previous dump.
+// recordPrograms appends the record to a dump, unless it needs none. file is the previous dump.
 func recordPrograms(ctx context.Context, s *database.Server, to io.Writer, file string, of subject, left omissions) error {
 	list, err := ListPrograms(ctx, s, of.name)
 	if err != nil {
@@ -26,19 +26,29 @@ func recordPrograms(ctx context.Context, s *database.Server, to io.Writer, file 
 	list = slices.DeleteFunc(list, func(p Program) bool {
 		return slices.Contains(left.tables, p.Table) || p.Kind == database.ViewKind && slices.Contains(left.views, p.Name)
 	})
+	carried := earlierTriggers(file, of.name, left.tables)
+	for _, p := range of.absent {
+		if !slices.ContainsFunc(list, p.isNamedLike) {
+			carried = append(carried, p)
+		}
+	}
+	if !of.needsRecord(slices.Concat(list, carried)) {
+		return nil
+	}
 	if len(list) > 0 {
 		if err := ReadDefinitions(ctx, s, list); err != nil {
 			return err
 		}
 	}
 	for i, p := range list {
-		list[i].Orphaned = !of.definers.HasDefiner(p.Definer)
+		if of.site == nil {
+			list[i].Orphaned = !of.definers.HasDefiner(p.Definer)
+			continue
+		}
+		list[i].IsOwn = isAccountOf(of.site, p.user())
+		list[i].Text = unpaused(s, p)
 	}
-	list = append(list, earlierTriggers(file, of.name, left.tables)...)
-	if len(list) == 0 {
-		return nil
-	}
-	record, err := json.Marshal(list)
+	record, err := json.Marshal(append(list, carried...))
 	if err != nil {
 		return err
 	}
@@ -89,10 +99,13 @@ func (p *Restore) loadLivePrograms(ctx context.Context, owner *database.Session,
 		return nil, err
 	}
 	var left []Program
-	if p.of == nil && d.recorded != nil {
-		left, failed, err = p.createRecorded(ctx, d, d.wantedPrograms())
-	} else {
+	switch {
+	case d.recorded == nil:
 		failed, err = LoadPrograms(ctx, owner, d, false)
+	case p.of == nil:
+		left, failed, err = p.createRecorded(ctx, d, d.wantedPrograms())
+	default:
+		left, failed, err = p.createRecordedOfSite(ctx, owner, d)
 	}
 	if err != nil {
 		return nil, err
@@ -108,22 +121,34 @@ func (p *Restore) loadLivePrograms(ctx context.Context, owner *database.Session,
 }
 
 // createRecorded creates recorded programs of a dump, and returns those that it could not create with their errors. Its
-// account may name any definer and read any database, so nothing else must run under it.
+// account may name any definer, so nothing else must run under it, and its client must not run as a customer.
 func (p *Restore) createRecorded(ctx context.Context, d *Source, pending []Program) ([]Program, []*database.SQLError, error) {
 	s := p.server
 	collation := d.Collation
 	if d.only != nil {
 		collation = p.collation()
 	}
-	creator, create := s.NewLoader(database.OwnPrefix+p.name, p.name, p.uid)
+	creator, create := s.NewLoader(database.OwnPrefix+p.name, p.name, database.Nobody)
 	defer func() { _ = s.Exec(context.WithoutCancel(ctx), creator.Retire(false)...) }() // Nobody knows its password anyway.
-	create = append(create, creator.ForAccounts("GRANT SET USER, SELECT, EXECUTE ON *.* TO %s")...)
+	create = append(create, creator.ForAccounts("GRANT SET USER ON *.* TO %s")...)
+	if p.of == nil {
+		create = append(create, creator.ForAccounts("GRANT SELECT, EXECUTE ON *.* TO %s")...)
+	} else {
+		for _, name := range p.siblings {
+			create = append(create, s.Grant("SELECT, EXECUTE", name, creator.User)...)
+		}
+	}
 	create = append(create, "ALTER DATABASE "+database.QuoteName(p.name)+CharacterSet(collation))
 	if err := s.Exec(ctx, create...); err != nil {
 		return nil, nil, err
 	}
+	return createInAnyOrder(ctx, creator, pending, collation)
+}
 
-	// A view may read another that comes later, so those that fail are tried again as long as that helps.
+// createInAnyOrder is createPrograms for views that may read later ones. It tries those that fail again as long as that
+// helps.
+func createInAnyOrder(ctx context.Context, creator *database.Session, pending []Program, collation string) (
+	[]Program, []*database.SQLError, error) {
 	for {
 		left, failed, err := createPrograms(ctx, creator, pending, collation)
 		if err != nil || len(left) == len(pending) {

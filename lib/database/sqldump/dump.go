@@ -99,7 +99,9 @@ func dumpRecording(ctx context.Context, s *database.Server, of *site.Database, c
 type subject struct {
 	name      string
 	collation string
-	definers  *database.Content // the accounts of the server if the dump is to record its programs, and otherwise nil
+	site      *site.Database    // nil for an unmanaged database
+	definers  *database.Content // the accounts of the server if the dump is to record an unmanaged database's programs
+	absent    []Program         // to record although the server lacks them
 }
 
 // omissions are the parts of a database that cannot be dumped.
@@ -116,7 +118,7 @@ func dumpTo(ctx context.Context, s *database.Server, file string, of *site.Datab
 	positions *recorder) (left omissions, err error) {
 	err = keepingReserve(ctx, s, file, func(ctx context.Context) error {
 		return s.Homes.PastQuota(of.Site, func() (err error) {
-			left, err = dumpReadable(ctx, s, file, subject{name: of.Name, collation: collation}, positions)
+			left, err = dumpReadable(ctx, s, file, subject{name: of.Name, collation: collation, site: of}, positions)
 			return err
 		})
 	})
@@ -282,8 +284,9 @@ func preamble(collation string, left omissions) string {
 // writeDump dumps a database to a file, except for left.
 func writeDump(ctx context.Context, s *database.Server, file string, of subject, left *omissions, positions *recorder) error {
 	name := of.name
-	out := openUpdate(file)
-	defer out.close()
+	update := openUpdate(file)
+	defer update.close()
+	out := &definerFinder{to: update}
 	if _, err := io.WriteString(out, preamble(of.collation, *left)); err != nil {
 		return err
 	}
@@ -308,12 +311,12 @@ func writeDump(ctx context.Context, s *database.Server, file string, of subject,
 			return err
 		}
 	}
-	if of.definers != nil {
+	if of.definers != nil || of.absent != nil || of.site != nil && out.found && !s.Mysql {
 		if err := recordPrograms(ctx, s, out, file, of, *left); err != nil {
 			return err
 		}
 	}
-	return out.commit()
+	return update.commit()
 }
 
 // carryOver appends tables of the previous dump to a new one, which would otherwise replace their last good copy.

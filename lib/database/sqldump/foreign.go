@@ -81,7 +81,10 @@ func Revert(ctx context.Context, s *database.Server, of *site.Database, kept Kep
 		return err
 	}
 	defer f.Close()
-	err = loadForeign(ctx, s, of, Foreign{File: f, Replace: true, own: true})
+	isRecorded, err := revertRecorded(ctx, s, of, kept.File)
+	if !isRecorded { // Even a dump that a restore would refuse may load.
+		err = loadForeign(ctx, s, of, Foreign{File: f, Replace: true, own: true})
+	}
 	if err == nil && kept.incomplete {
 		err = s.Exec(ctx, database.MarkBusy(of.Name))
 	}

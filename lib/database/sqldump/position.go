@@ -20,7 +20,7 @@ import (
 )
 
 // PositionsFile has the Position of each database's last dump, as JSON by name. Snapshots contain it. A position is not
-// in the dump itself, which must stay the same while its database does.
+// in the dump itself, which must stay the same while its database does. The file also lists each Base, by path.
 const PositionsFile = "/var/cache/iwx-snapshot/inventory/dumps.json"
 
 // Position says where a dump belongs in the binary logs.
@@ -148,6 +148,7 @@ func savePositions(s *database.Server, positions *recorder) error {
 	text, _ := os.ReadFile(file) // Without it, the other databases get theirs with their next dumps.
 	all := ParsePositions(text)
 	maps.Copy(all, positions.noted)
+	removeOldBases(s, all)
 	return atomicfile.WriteJSON(file, all)
 }
 

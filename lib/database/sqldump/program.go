@@ -20,6 +20,7 @@ type Program struct {
 	Table    string `json:"table,omitempty"`    // of a trigger
 	Definer  string `json:"definer"`            // user@host
 	Orphaned bool   `json:"orphaned,omitempty"` // the definer did not exist at the time of the dump
+	IsOwn    bool   `json:"own,omitempty"`      // the definer was an account of the customer who has the database
 
 	Text                []byte `json:"text"`
 	Mode                string `json:"sql_mode"`

@@ -23,6 +23,11 @@ type Request struct {
 	Replace bool      // replace the live database, instead of loading a copy beside it
 	Tables  []string  // restore only these tables, with their triggers
 	Now     time.Time // names what a replacement keeps
+
+	// These decide on the views and stored programs of a site's database.
+	Outside bool              // the file may come from anyone, so it cannot choose their definers
+	Owners  map[string]uint32 // the UID of the customer who has a database account, by user name
+	Group   *Group            // nil if they cannot wait for other databases
 }
 
 // A Restore is a planned restore. Run fills in what it has kept.
@@ -41,10 +46,11 @@ type Restore struct {
 	selector    string         // the arguments of iwx-backup restore for this database
 	keptBeside  string         // the dump after which KeptDump is named
 	grantees    []database.Grantee
-	laterGrants []string  // statements to run once the views and routines exist
-	comment     string    // of an unmanaged database
-	group       *Group    // nil if the database is restored by itself
-	postponed   []Program // what Group.Finish has to create
+	laterGrants []string          // statements to run once the views and routines exist
+	comment     string            // of an unmanaged database
+	group       *Group            // nil if the database is restored by itself
+	postponed   []Program         // what Group.Finish has to create
+	owners      map[string]uint32 // see Request
 
 	server  *database.Server
 	content *database.Content
@@ -61,10 +67,13 @@ const TimeSuffix = "_20060102_150405"
 func PlanRestore(ctx context.Context, s *database.Server, of *site.Database, r Request) (*Restore, error) {
 	p := &Restore{
 		server: s, name: of.Name, of: of, uid: of.Site.UID, siblings: database.SiblingsOf(of),
-		selector: database.Selector(of), keptBeside: dumpPath(s, of),
+		selector: database.Selector(of), keptBeside: dumpPath(s, of), owners: r.Owners, group: r.Group,
 	}
 	if err := p.plan(ctx, r); err != nil {
 		return nil, err
+	}
+	if r.Outside || s.Mysql || CheckDumpOf(of, r.Dump) != nil { // After a split, the record names the former database.
+		p.dump.recorded = nil
 	}
 	return p, nil
 }
@@ -183,9 +192,12 @@ func (p *Restore) collation() string {
 	return cmp.Or(p.dump.Collation, live)
 }
 
+// notRestored begins the warning for a program that could not be created.
+const notRestored = "a view, trigger, routine or event was not restored: "
+
 func (p *Restore) warnOf(failed []*database.SQLError) {
 	for _, e := range failed {
-		p.Warnings = append(p.Warnings, "a view, trigger, routine or event was not restored: "+e.Text)
+		p.Warnings = append(p.Warnings, notRestored+e.Text)
 	}
 }
 

@@ -7,15 +7,15 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// A Group is several unmanaged databases that are restored together. Their views may read each other's tables and views,
+// A Group is several databases that are restored together. Their views may read each other's tables and views,
 // so no order of the databases suits every case. A database whose programs cannot all be created yet stays Incomplete
 // until Finish. The zero value is an empty group.
 type Group struct {
 	unfinished []*Restore
 }
 
-// Finish creates the programs that had to wait for other databases, and grants the privileges on them. It fails if one
-// of them still cannot be created.
+// Finish creates the programs that had to wait for other databases, and grants the privileges on them. If one of them
+// still cannot be created, it warns for a site's database, and otherwise fails.
 func (g *Group) Finish(ctx context.Context) (warnings []string, err error) {
 	refusals, err := g.createPostponed(ctx)
 	if err != nil {
@@ -30,6 +30,10 @@ func (g *Group) Finish(ctx context.Context) (warnings []string, err error) {
 		warnings = append(warnings, more...)
 		failed.Add(p.server.Exec(ctx, database.DropDatabase(database.BusyName(p.name))))
 		for _, refusal := range refusals[p.name] {
+			if p.of != nil {
+				warnings = append(warnings, notRestored+refusal.Text)
+				continue
+			}
 			err := fault.Errorf("database %s was restored without %s", p.name, refusal.Text)
 			failed.Add(fault.Hint(err, "restore what that needs; then: iwx-backup restore %s --replace", p.selector))
 		}

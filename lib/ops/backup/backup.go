@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"iwx/lib/archive"
+	"iwx/lib/database/sqldump"
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
@@ -51,6 +52,11 @@ type Recovery struct {
 	history    history              // nil before readHistory
 	exchanged  map[uint32]bool      // see Exchanged
 	undo       []string             // for each replacement, the command that undoes it
+	swapped    []swappedPath        // the files that were replaced since renewCaches
+	cached     []*site.Database     // likewise, the databases
+	waiting    sqldump.Group        // the restored databases whose views need another one; see Finish
+	owners     map[string]uint32    // nil before accountOwners
+	afterLoss  bool                 // all lost databases are being restored
 }
 
 // New returns a Recovery, which does not connect to the repository until it needs a snapshot.
@@ -221,7 +227,7 @@ func (r *Recovery) Diff(s *site.Site, since time.Time) (changes []snapshot.Chang
 	}
 	return slices.DeleteFunc(changes, func(c snapshot.Change) bool { // Earlier restores would bury the rest.
 		top, _, _ := strings.Cut(c.Path, "/")
-		return isKept(top) && (path.Ext(top) != ".sql" || strings.Contains(top, "_before_"))
+		return isKept(top) && (path.Ext(top) != ".sql" || strings.Contains(top, "_before_") || strings.Contains(top, sqldump.BaseMark+"_"))
 	}), from, to, err
 }
 

@@ -57,6 +57,7 @@ func dumpDatabases(ctx context.Context, here *local.Server, lacks snapshot.Lacks
 // Database restores the database of a site as request says. request.Dump names a file, absolute or in the site's
 // directory. If it is "", the dump is the last one, or with r.At or r.User the newest in the snapshots.
 func (r *Recovery) Database(of *site.Database, request sqldump.Request) error {
+	defer r.renewCaches()
 	switch {
 	case request.Dump != "":
 		request.Dump = r.absolute(of.Site, request.Dump)
@@ -65,6 +66,7 @@ func (r *Recovery) Database(of *site.Database, request sqldump.Request) error {
 			if err := onlyRoot(dir); err != nil {
 				return fault.Hint(err, "copy the dump to /root first")
 			}
+			request.Outside = true
 		}
 		if err := sqldump.CheckDumpOf(of, request.Dump); err != nil {
 			return err
@@ -168,7 +170,11 @@ func (r *Recovery) loadDatabase(of *site.Database, request sqldump.Request) erro
 	if err != nil {
 		return err
 	}
-	request.Now = r.Now()
+	request.Now, request.Group = r.Now(), &r.waiting
+	request.Outside = request.Outside || r.User != "" && r.User != of.Site.User
+	if request.Owners, err = r.accountOwners(); err != nil {
+		return err
+	}
 	restore, err := sqldump.PlanRestore(r.ctx, server, of, request)
 	if err != nil {
 		return err
@@ -182,10 +188,32 @@ func (r *Recovery) loadDatabase(of *site.Database, request sqldump.Request) erro
 		return nil
 	}
 	r.replaced = append(r.replaced, of)
+	r.cached = append(r.cached, of)
 	if restore.KeptDump != "" {
 		r.rememberDump(of, restore.KeptDump, request.Tables)
 	}
 	return r.refreshLogin(of)
+}
+
+// accountOwners returns the UID of the customer who has each database account, by user name.
+func (r *Recovery) accountOwners() (map[string]uint32, error) {
+	if r.owners != nil {
+		return r.owners, nil
+	}
+	rows, err := r.Store.Sites(r.ctx)
+	if err != nil {
+		return nil, err
+	}
+	r.owners = map[string]uint32{}
+	for _, row := range rows {
+		for _, name := range row.DatabaseNames() {
+			r.owners[name] = row.UID
+		}
+		for _, u := range row.DatabaseUsers {
+			r.owners[u.Name] = row.UID
+		}
+	}
+	return r.owners, nil
 }
 
 // runRestore runs the restore of a database, and reports the result; a dry run only describes it.
@@ -213,13 +241,19 @@ func (r *Recovery) runRestore(restore *sqldump.Restore) error {
 	return nil
 }
 
-// Finish completes the restores. It pauses the restored databases of suspended sites again, and has them dumped: the
-// binary logs cannot be replayed across a restore.
+// Finish completes the restores. It creates the views that had to wait for other databases, pauses the restored databases
+// of suspended sites again, and has them dumped: the binary logs cannot be replayed across a restore.
 func (r *Recovery) Finish() {
 	if len(r.replaced) == 0 || r.ctx.Err() != nil {
 		return
 	}
-	r.warnOfCaches()
+	r.renewCaches()
+	warnings, err := r.waiting.Finish(r.ctx)
+	r.WarnAll(warnings)
+	if err != nil {
+		r.Warnf("%s", fault.Message(err))
+		r.Hint(fault.HintOf(err))
+	}
 	if err := sites.PauseAllDatabases(r.ctx, r.Server); err != nil {
 		r.Warnf("the databases of suspended sites were not locked: %s", fault.Message(err))
 	}
@@ -230,9 +264,21 @@ func (r *Recovery) Finish() {
 	if err := recovery.CheckReplayable(r.ctx, server); err == nil && r.Config.Backup.Repository != "" { // Otherwise the last dump is the only one.
 		defer r.AnnounceIfSlow("dump the restored databases")()
 		_, _ = sqldump.DumpAll(r.ctx, server, r.replaced) // The next hourly dump reports an error.
+		r.keepBases(server)
 		if !r.Sandboxed() {
 			_ = systemd.Do(r.ctx, "start --no-block", "iwx-snapshot.service") // Otherwise its timer does that.
 		}
+	}
+}
+
+// keepBases lets --until reach the time right after the restores. After the loss of a server, a second dump of every
+// database would take too much room.
+func (r *Recovery) keepBases(server *database.Server) {
+	if r.afterLoss {
+		return
+	}
+	if err := sqldump.KeepBases(server, r.replaced); err != nil {
+		r.Warnf("--until may not reach the time right after this restore: %s", fault.Message(err))
 	}
 }
 
@@ -262,6 +308,8 @@ func (r *Recovery) restoreLostDatabases() (int, error) {
 	if err != nil {
 		return 0, err
 	}
+	defer r.renewCaches()
+	r.afterLoss = true
 	var failed fault.List
 	lost := sqldump.Lost(r.Root, list, content)
 	for _, of := range list {

@@ -24,6 +24,7 @@ import (
 // It changes no file unless all are intact and the dumps load. After an interruption, running it again completes the
 // rollback.
 func (r *Recovery) Replace(s *site.Site, given string) error {
+	defer r.renewCaches()
 	what, err := r.pathIn(s, given)
 	if err != nil {
 		return err
@@ -347,6 +348,7 @@ func (r *Recovery) swapIn(from ownership.Tree, found snapshot.Copy, sc scope) er
 	replaced := lists.Map(sc.paths, func(name string) string { return r.onDisk(s.Dir, name) })
 	r.Notef("replaced %s: %s; the previous files are in %s", human.JoinAtMost(replaced, 10), describe(found), r.onDisk(s.Dir, aside))
 	r.keepExcluded(s, aside, found.Snapshot)
+	r.afterSwap(s, aside, names)
 	if root, _ := w.live.Resolve(s.RelativeRoot()); root == "" && !isFollowed(r.Server, realPath(r.Server, s.DocumentRoot())) {
 		r.Warnf("the document root leads outside %s; the files there are unchanged", s.Dir)
 	}

@@ -18,6 +18,7 @@ import (
 // DatabaseUntil restores the database of a site as it was just before a time: it takes the last dump before then, and
 // replays the binary logs.
 func (r *Recovery) DatabaseUntil(of *site.Database, request sqldump.Request, until time.Time) error {
+	defer r.renewCaches()
 	until = until.Truncate(time.Second)
 	if until.After(r.Now()) {
 		return fault.Hint(fault.New(fault.Usage, "--until: %s is in the future", timeText(until)), "the time here is %s", r.Now().Local().Format(time.DateTime+" MST"))
@@ -91,7 +92,9 @@ type useDump func(dump string, p sqldump.Position, logs []recovery.BinaryLog) er
 func (r *Recovery) withDumpBefore(of *site.Database, finder *logFinder, use useDump) error {
 	until := finder.until
 	text, _ := os.ReadFile(r.onDisk(sqldump.PositionsFile)) // The snapshots have their own.
-	p, last := sqldump.ParsePositions(text)[of.Name], r.onDisk(sqldump.DumpOf(of))
+	positions := sqldump.ParsePositions(text)
+	p, last := positions[of.Name], r.onDisk(sqldump.DumpOf(of))
+	base := sqldump.Base{}.Later(r.Root, of, positions, until)
 	missing := fault.Hint(fault.New(fault.Failed, "database %s has no dump from before %s whose place in the binary logs is known", of.Name, timeText(until)),
 		"restore a dump alone, with --at instead of --until; to list them: iwx-backup list %s --path %s", of.Site.Domain, dumpNames(of)[0])
 	if r.Config.Backup.Repository == "" {
@@ -129,9 +132,14 @@ func (r *Recovery) withDumpBefore(of *site.Database, finder *logFinder, use useD
 		if text, err = r.repository.ReadFile(r.ctx, from, sqldump.PositionsFile); err != nil {
 			return err
 		}
-		p = sqldump.ParsePositions(text)[of.Name]
+		positions = sqldump.ParsePositions(text)
+		p = positions[of.Name]
+		base = base.Later(r.Root, of, positions, until) // This server may have become the manager since.
 		if p.Log == "" || p.At.After(until) || p.At.Equal(tried) {
 			continue
+		}
+		if p.At.Before(base.At) { // The logs do not lead across the restore.
+			break
 		}
 		logs, err := finder.route(p)
 		if mayTryEarlier(err) {
@@ -153,8 +161,15 @@ func (r *Recovery) withDumpBefore(of *site.Database, finder *logFinder, use useD
 		}
 		missing = r.restoreFor(of.Site, func(stage staged) error { return use(stage.path(found.Path), p, logs) }, found)
 		if !mayTryEarlier(missing) {
-			break
+			return missing
 		}
 	}
-	return missing
+	if base.File == "" || base.At.Equal(tried) {
+		return missing
+	}
+	logs, err := finder.route(base.Position)
+	if err != nil {
+		return err
+	}
+	return use(base.File, base.Position, logs)
 }

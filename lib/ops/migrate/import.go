@@ -325,12 +325,12 @@ func (r *run) execute() error {
 	return fault.Wrap(r.remember(), "user %s was imported, but that was not recorded", r.result.User)
 }
 
-// afterExchange restarts the sites of an account whose files were replaced, and names the caches that iwx cannot empty.
+// afterExchange restarts the sites of an account whose files were replaced, with empty object caches.
 func (r *run) afterExchange() error {
 	if !r.result.Refreshed {
 		return nil
 	}
-	appurl.WarnOfObjectCaches(r.ctx, r.server, r.result.Sites[0])
+	appurl.RenewObjectCachesOf(r.ctx, r.server, r.result.Sites)
 	return cascade.AfterExchange(r.ctx, r.server, func(s *site.Site) bool { return s.User == r.result.User })
 }
 

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"syscall"
 
 	"iwx/lib/database"
@@ -60,7 +61,7 @@ func updateApplications(ctx context.Context, here *local.Server, list []*site.Si
 			slices.ContainsFunc(all, func(of *site.Database) bool { return hashes[of.Name] == "" && server.Password(of) == string(password) })
 	}
 	namesHost := regexp.MustCompile(`\b(localhost|127\.0\.0\.1|` + regexp.QuoteMeta(server.Name) + `)\b`) // The login may be for another cluster.
-	var updated, wrong, exposed []string
+	var updated, wrong, exposed, remedies []string
 	tree := ownership.Live(here.Root, s)
 	public, err := ownership.FindPublic(ctx, tree, list)
 	if err != nil {
@@ -76,30 +77,45 @@ func updateApplications(ctx context.Context, here *local.Server, list []*site.Si
 		case slices.ContainsFunc(stale, func(old []byte) bool { return public.Reveals(name, text, old) }):
 			exposed = append(exposed, filepath.Join(tree.Dir, name))
 		case len(stale) > 0 && len(named) == 1 && len(password) == len(stale[0]) && works(password) && namesHost.Match(text) &&
-			overwrite(in, path.Base(name), generatedPassword().ReplaceAllFunc(text, func(old []byte) []byte {
+			Overwrite(in, path.Base(name), text, generatedPassword().ReplaceAllFunc(text, func(old []byte) []byte {
 				return map[bool][]byte{true: old, false: password}[works(old)]
 			})) == nil:
 			updated = append(updated, filepath.Join(tree.Dir, name))
 		case len(stale) > 0, setsPassword().Match(text) && !slices.ContainsFunc(settingValue().FindAllSubmatch(text, -1), func(m [][]byte) bool { return works(slices.Concat(m[1:]...)) }):
 			wrong = append(wrong, filepath.Join(tree.Dir, name))
+			remedies = lists.AppendNew(remedies, remedyFor(here, named[0], text, works(password)))
 		}
 	})
-	if updated != nil {
-		here.Notef("put the current database password into %s", human.JoinAtMost(updated, 10))
-	}
+	reportUpdated(here, updated)
 	if exposed != nil {
 		here.Warnf("visitors may be able to download these files, so they keep their outdated database password: %s", human.JoinAtMost(exposed, 10))
 		here.Hint("delete them, or move them out of the document root; then run: iwx-database add " + s.Domain + " " + all[0].Name)
 	}
 	if wrong != nil {
 		here.Warnf("the database password in these files is not the current one: %s", human.JoinAtMost(wrong, 10))
-		here.Hint("copy it from " + filepath.Join("/", here.Root, database.LoginFile(all[0])) + ", or set the one that they have: iwx-database user password " + s.Domain + " NAME")
+		here.Hint(strings.Join(remedies, "\n"))
 	}
 	return err
 }
 
-// overwrite replaces the content of a user's file with text of the same size, so that all else about it stays.
-func overwrite(in *os.Root, name string, text []byte) error {
+// remedyFor says how to repair the login to a database in a file with this text. isKnown says whether the database's own
+// account still has the password that iwx has given it.
+func remedyFor(here *local.Server, of *site.Database, text []byte, isKnown bool) string {
+	const set = "enter the current one there, or set the one that they have: "
+	for _, u := range of.Site.DatabaseUsers {
+		if (u.Name == of.Name || u.Grants[of.Name] != "") && ownership.Mentions(text, u.Name) != nil {
+			return set + "iwx-database user password " + of.Site.Domain + " " + u.Name
+		}
+	}
+	if isKnown {
+		return "copy it from " + filepath.Join("/", here.Root, database.LoginFile(of))
+	}
+	return set + "iwx-database user add " + of.Site.Domain + " " + of.Name + " --grant " + of.Name
+}
+
+// Overwrite replaces the content old of a customer's file in place, so that all else about the file stays. in is its
+// directory.
+func Overwrite(in *os.Root, name string, old, text []byte) error {
 	f, err := in.OpenFile(name, os.O_WRONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return err
@@ -109,9 +125,16 @@ func overwrite(in *os.Root, name string, text []byte) error {
 	if err != nil {
 		return err
 	}
-	if st := info.Sys().(*syscall.Stat_t); !info.Mode().IsRegular() || st.Nlink > 1 || info.Size() != int64(len(text)) {
+	if st := info.Sys().(*syscall.Stat_t); !info.Mode().IsRegular() || st.Nlink > 1 || info.Size() != int64(len(old)) {
 		return errors.New("it has another name, which may be public or another user's, or it has changed")
 	}
-	_, err = f.WriteAt(text, 0)
-	return errors.Join(err, f.Sync())
+	if len(text) > len(old) { // The file grows first, so that a full disk or quota leaves it intact.
+		if _, err := f.WriteAt(text[len(old):], info.Size()); err != nil {
+			return errors.Join(err, f.Truncate(info.Size()))
+		}
+	}
+	if _, err := f.WriteAt(text, 0); err != nil {
+		return err
+	}
+	return errors.Join(f.Truncate(int64(len(text))), f.Sync())
 }
