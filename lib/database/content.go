@@ -136,17 +136,18 @@ func (c *Content) Exists(name string) bool { return c.Collations[name] != "" }
 
 // CheckFree fails if a database or a user has the name. Its hint destroys nothing, since that may be anybody's.
 func (c *Content) CheckFree(name string) error {
-	what, show := "", ""
+	what, show, adopt := "", "", ""
 	switch {
 	case c.Exists(name):
 		what, show = "database", "SHOW TABLES FROM "+QuoteName(name)
+		adopt = "\nif it was made for this customer: iwx-database adopt DOMAIN " + name
 	case c.Accounts[name] != nil:
 		what, show = "user", "SHOW GRANTS FOR "+AccountName(name, c.Accounts[name][0])
 	default:
 		return nil
 	}
 	return fault.Hint(fault.New(fault.Failed, "%s already has a %s named %s", c.server, what, name),
-		"choose another name, or for a new site another user with --user NAME; to inspect that %s: %s", what, c.server.ByHand(ClientProgram, "-e", show))
+		"choose another name, or for a new site another user with --user NAME; to inspect that %s: %s%s", what, c.server.ByHand(ClientProgram, "-e", show), adopt)
 }
 
 // Kinds of objects, as SQL names them. Routines have several more: PROCEDURE, FUNCTION, PACKAGE, PACKAGE BODY.

@@ -38,6 +38,9 @@ func (s *Server) PutUsers(ctx context.Context, of *site.Account, former []site.D
 				statements = append(statements, "ALTER USER "+account+withHash(s.hashOf(u)))
 			}
 		}
+		if old != nil && !old.SameLogin(u) && slices.Contains(c.Accounts[u.Name], "localhost") { // An adopted user has this account too.
+			statements = append(statements, "ALTER USER "+AccountName(u.Name, "localhost")+withHash(s.hashOf(u)))
+		}
 		for _, name := range Names(databases) {
 			statements = append(statements, s.GrantsOn(name, u)...)
 		}

@@ -37,6 +37,9 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := e.CheckNoHandMade(); err != nil {
+		return nil, err
+	}
 	if err := e.checkLinks(); err != nil {
 		return nil, err
 	}

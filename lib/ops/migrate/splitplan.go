@@ -88,6 +88,9 @@ func (m *Split) plan(choice ownership.Choice) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := m.export.CheckNoHandMade(); err != nil {
+		return err
+	}
 	if err := m.checkDatabaseNames(); err != nil {
 		return err
 	}

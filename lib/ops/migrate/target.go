@@ -42,6 +42,9 @@ func (r *run) openTarget(source *Export, sourceLogins logins) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := e.CheckNoHandMade(); err != nil {
+		return nil, err
+	}
 	t := &target{Export: e, site: r.replacedSite, databases: reconcile.Counterparts(r.Account, e.Account, !r.keepsOrigin)}
 	if err := t.checkAlone(source.sites[0]); err != nil {
 		return nil, err

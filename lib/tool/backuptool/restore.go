@@ -55,6 +55,9 @@ func (v *restoreVerb) Run(c *cli.Context, server *local.Server) (err error) {
 	}
 	err = v.restore(c, server, r)
 	r.Finish()
+	if v.Replace && v.Domain != "" && v.Path == "" && !v.isDatabase() && c.Err() == nil {
+		err = r.CheckHandMade(v.Domain, err)
+	}
 
 	// A suggested command has to read the same snapshots as this one, and must not turn a dry run into a real one.
 	const command = "iwx-backup restore"

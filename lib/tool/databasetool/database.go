@@ -12,6 +12,7 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
+	"iwx/lib/ops/sites/lifecycle"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
@@ -80,6 +81,20 @@ func (v *addVerb) Run(c *cli.Context, server *local.Server) error {
 	return cascade.Edit(c, server, v.Domain, "added database "+v.Name+" to the account of site", v.Flags, func(p *plan.Plan, s *site.Site) error {
 		return p.AddDatabase(s, v.Name)
 	})
+}
+
+type adoptVerb struct {
+	cli.Yes
+	await.Flags
+	databaseArgs
+}
+
+// Run adds an existing database to an account. It asks if none of the account's files names that database.
+func (v *adoptVerb) Run(c *cli.Context, server *local.Server) error {
+	confirm := func() error {
+		return c.Confirm(v.Yes.Yes, "no file of %s names database %s; give it to that account anyway?", v.Domain, v.Name)
+	}
+	return lifecycle.AdoptDatabase(c, server, v.Domain, v.Name, confirm, v.Flags)
 }
 
 type deleteVerb struct {

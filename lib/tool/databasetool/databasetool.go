@@ -16,6 +16,7 @@ func Tool() cli.Tool {
 		Complete: view.Complete,
 		Examples: map[string]string{
 			"add":      `iwx-database add example.org ann_wiki`,
+			"adopt":    `iwx-database adopt example.org joomla`,
 			"load":     `iwx-database load example.org ann_wiki wiki.sql.gz`,
 			"dump":     `iwx-database dump example.org | gzip >example.sql.gz`,
 			"user add": `iwx-database user add example.org ann_report --grant ann_wiki=SELECT`,
@@ -26,6 +27,7 @@ func Tool() cli.Tool {
 type grammar struct {
 	List   listVerb   `cmd:"" journal:"no" help:"List databases and their users."`
 	Add    addVerb    `cmd:"" help:"Create another database for a site's user."`
+	Adopt  adoptVerb  `cmd:"" help:"Give a site's user a database that was made by hand."`
 	Delete deleteVerb `cmd:"" help:"Dump a database one last time, and drop it."`
 	Load   loadVerb   `cmd:"" help:"Load a customer's SQL dump, with that customer's privileges."`
 	Dump   dumpVerb   `cmd:"" help:"Write a dump of a database to standard output."`

@@ -71,6 +71,9 @@ func (v *exportVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
+	if err := e.CheckNoHandMade(); err != nil {
+		return err
+	}
 	for _, text := range e.Notes {
 		c.Notef("%s", text)
 	}

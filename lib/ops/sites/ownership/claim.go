@@ -2,7 +2,6 @@ package ownership
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"io/fs"
 	"maps"
@@ -28,10 +27,13 @@ type view struct {
 }
 
 // mayClaim reports whether the site can get a path that its settings do not assign to it. The home itself and its hidden
-// files, such as .ssh, stay with their user.
+// files stay with their user when a site leaves, and the user's logins always do.
 func (v *view) mayClaim(name string) bool {
-	isPersonal := name == site.HomeName || strings.HasPrefix(name, site.HomeName+"/.")
-	return !v.leaving || !isPersonal
+	return !accountLogin().MatchString(name) && (!v.leaving || !isPersonal(name))
+}
+
+func isPersonal(name string) bool {
+	return name == site.HomeName || strings.HasPrefix(name, site.HomeName+"/.")
 }
 
 // isUsersOwn reports whether the user has replaced a login file with another, which may have any password.
@@ -150,27 +152,10 @@ func (v *view) search(ctx context.Context, settled *Map) error {
 	}
 	defer root.Close()
 	v.pending = slices.Concat(settled.Paths(v.Site, Own), settled.Paths(v.Site, Shared))
-	expand := strings.NewReplacer("$HOME", v.Site.Home, "${HOME}", v.Site.Home)
 	for _, p := range v.Site.Programs {
-		for _, word := range p.Command {
-			if word = expand.Replace(word); !path.IsAbs(word) {
-				word = cmp.Or(p.Directory, v.Site.RelativeRoot()) + "/" + word
-			}
-			v.noteUse(word, true)
-			v.follow(settled, word)
-		}
-		if p.Directory != "" {
-			v.noteUse(p.Directory, false)
-		}
-		if p.EnvFile != "" {
-			v.noteUse(p.EnvFile, false)
-			v.follow(settled, p.EnvFile)
-		}
-		for _, static := range p.StaticDirectories() {
-			v.noteUse(static.Directory, false)
-			v.follow(settled, static.Directory)
-		}
+		v.claimForProgram(settled, p)
 	}
+	v.claimForAllRules(settled, root)
 	for _, m := range absolute().FindAllStringSubmatch(strings.Join(v.Site.PHPSettings, "\n"), -1) {
 		if target, _ := v.Resolve(m[1]); settled.Of(v.Site, target) == Unassigned {
 			v.follow(settled, target)
@@ -191,7 +176,7 @@ func (v *view) search(ctx context.Context, settled *Map) error {
 			case e.Type().IsRegular() && !IsRecord(name):
 				text := ReadText(in, e.Name(), searchSize)
 				if e.Name() == ".htaccess" {
-					v.claimPasswordFiles(settled, root, text)
+					v.claimForRules(settled, root, name, text)
 				}
 				v.read(settled, name, text)
 			}
@@ -199,34 +184,6 @@ func (v *view) search(ctx context.Context, settled *Map) error {
 		})
 	}
 	return err
-}
-
-var (
-	passwordDirective = input.Pattern(`(?im)^[ \t]*Auth(?:User|Group)File[ \t]+"?(/[^"\s]+)`)
-	passwordFile      = input.Pattern(`\A(?:\s*(?:#|[^:\s]+:).*)*\s*\z`)
-)
-
-// PasswordFiles returns the absolute paths of the files with users and groups that a .htaccess names.
-func PasswordFiles(htaccess []byte) (names []string) {
-	for _, m := range passwordDirective().FindAllSubmatch(htaccess, -1) {
-		names = append(names, string(m[1]))
-	}
-	return names
-}
-
-// claimPasswordFiles claims the files with the users and groups of a .htaccess, without which its directory gives only
-// errors. They are often hidden in the home, so their content has to show that they are nothing else.
-func (v *view) claimPasswordFiles(settled *Map, root *os.Root, htaccess []byte) {
-	for _, name := range PasswordFiles(htaccess) {
-		v.noteUse(name, false)
-		target, _ := v.Resolve(name)
-		if !IsContent(target) || settled.Of(v.Site, target) != Unassigned {
-			continue
-		}
-		if text := ReadText(root, target, searchSize); text != nil && passwordFile().Match(text) {
-			v.paths.add(target, v.Site.Domain, configured)
-		}
-	}
 }
 
 // read makes the claims that follow from the text of one file.

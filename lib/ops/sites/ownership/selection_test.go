@@ -70,9 +70,26 @@ func TestSelectForNewOwner(t *testing.T) {
 			name: "a program takes its script, but neither the home nor a key", root: "sites/a", otherRoot: "public_html",
 			files: files{"home/bot/artisan": "", "home/.ssh/key": "", "home/notes": ""},
 			edit: func(first, _ *site.Site) {
-				first.Programs = []site.Program{{Directory: "home", Command: []string{"php", "bot/artisan", "$HOME/.ssh/key"}}}
+				first.Programs = []site.Program{{Name: "bot", Directory: "home", Command: []string{"php", "bot/artisan", "$HOME/.ssh/key"}}}
 			},
-			want: "home/bot/artisan",
+			want:    "home/bot/artisan",
+			missing: []Link{{"worker bot", "home/.ssh/key"}},
+		},
+		{
+			name: "hidden files that a program is started with go along", root: "sites/a", otherRoot: "public_html",
+			files: files{"home/.env.a": "DB_NAME=ann_a", "home/.config/a.toml": "", "home/.config/other": ""},
+			edit: func(first, _ *site.Site) {
+				first.Programs = []site.Program{{EnvFile: "home/.env.a", Command: []string{"bot", "--config=$HOME/.config/a.toml"}}}
+			},
+			want: "home/.config/a.toml home/.env.a ann_a",
+		},
+		{
+			name: "so do the files that any .htaccess names", root: "sites/a", otherRoot: "public_html",
+			files: files{
+				"sites/a/wp-admin/.htaccess": "AuthUserFile '/home/ann/.htpasswd'\nSetEnv KEY /home/ann/key.pem",
+				"home/.htpasswd":             "ann:hash\n", "home/key.pem": "", "home/notes": "",
+			},
+			want: "home/.htpasswd home/key.pem sites/a/wp-admin/.htaccess",
 		},
 		{
 			name: "what its PHP settings name goes along", root: "sites/a", otherRoot: "public_html",
