@@ -46,7 +46,7 @@ type cluster struct {
 
 // tool runs a tool on a server.
 func (c *cluster) tool(ctx context.Context, on string, stdin []byte, args ...string) ([]byte, error) {
-	cmd := c.f.command(ctx, on, append([]string{filepath.Join(c.f.bin, args[0])}, args[1:]...)...)
+	cmd := c.f.command(ctx, on, c.commandLine(on, args)...)
 	cmd.Env = append(cmd.Environ(), c.root(on))
 	cmd.Stdin = bytes.NewReader(stdin)
 	var stderr bytes.Buffer
@@ -56,6 +56,13 @@ func (c *cluster) tool(ctx context.Context, on string, stdin []byte, args ...str
 		err = fmt.Errorf("%s: %w\n%s", strings.Join(args, " "), err, stderr.Bytes())
 	}
 	return out, err
+}
+
+// commandLine returns the command that runs a tool with the server's own /run. The files of iwx's firewall tables are there
+// even with IWX_ROOT, since they belong to the kernel's network namespace. "ip netns exec" keeps the mount from the host.
+func (c *cluster) commandLine(on string, args []string) []string {
+	const script = `mkdir -p "$0" && mount -n --bind "$0" /run && exec "$@"`
+	return append([]string{"sh", "-c", script, filepath.Join(c.dir, on+".run"), filepath.Join(c.f.bin, args[0])}, args[1:]...)
 }
 
 func (c *cluster) root(on string) string { return "IWX_ROOT=" + filepath.Join(c.dir, on) }
@@ -74,8 +81,7 @@ func (c *cluster) daemon(ctx context.Context, on string, argv ...string) error {
 	}
 	defer ready.Close()
 	name := argv[0]
-	argv[0] = filepath.Join(c.f.bin, name)
-	p, err := c.f.start(ctx, on, []string{c.root(on), "NOTIFY_SOCKET=" + at}, argv...)
+	p, err := c.f.start(ctx, on, []string{c.root(on), "NOTIFY_SOCKET=" + at}, c.commandLine(on, argv)...)
 	if err != nil {
 		return err
 	}
