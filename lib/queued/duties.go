@@ -245,7 +245,7 @@ func (d *daemonBase) machineDuties() []daemon.Member {
 	return []daemon.Member{
 		duty("addresses", vips.Run),
 		duty("firewall rules", func(ctx context.Context) error {
-			return daemon.Repeat(ctx, log, "cannot watch the firewall rules", eachSecond, watchRules)
+			return daemon.Repeat(ctx, log, "cannot watch the firewall rules", daemon.Every(2*time.Second), watchRules)
 		}),
 		duty("ballast", reserve.Ballast{Dir: s.Reserve, Log: log}.Run),
 	}

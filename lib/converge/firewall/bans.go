@@ -33,14 +33,17 @@ func (b Bans) chains() string {
 	}
 	ports := lists.Join(b.Ports, ", ", func(port uint16) string { return strconv.Itoa(int(port)) })
 	var sets, rules strings.Builder
-	for number, mask := range slices.SortedFunc(maps.Keys(byMask), netip.Addr.Compare) {
+	for _, mask := range slices.SortedFunc(maps.Keys(byMask), netip.Addr.Compare) {
 		kind := "ipv6_addr"
 		if mask.Is4() {
 			kind = "ipv4_addr"
 		}
 		elements := lists.Join(byMask[mask], ", ", netip.Addr.String)
-		fmt.Fprintf(&sets, "set banned_%d { type %s; elements = { %s } }\n", number, kind, elements)
-		fmt.Fprintf(&rules, "tcp dport { %s } %s saddr & %s @banned_%d drop\n", ports, Family(mask), mask, number)
+		// A name always has the same type, or nft would refuse to load a saved ruleset on top of this one.
+		bits, _ := net.IPMask(mask.AsSlice()).Size()
+		name := fmt.Sprintf("banned_%s_%d", Family(mask), bits)
+		fmt.Fprintf(&sets, "set %s { type %s; elements = { %s } }\n", name, kind, elements)
+		fmt.Fprintf(&rules, "tcp dport { %s } %s saddr & %s @%s drop\n", ports, Family(mask), mask, name)
 	}
 	return sets.String() + Chain("filter", "prerouting", -310, rules.String())
 }

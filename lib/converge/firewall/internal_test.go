@@ -11,6 +11,13 @@ import (
 	"iwx/lib/sys/testenv"
 )
 
+func exists(t *testing.T, table Table) bool {
+	t.Helper()
+	found, err := table.exists()
+	must(t, err)
+	return found
+}
+
 // TestApplier runs the real nft in a network namespace.
 func TestApplier(t *testing.T) {
 	testenv.NeedRoot(t)
@@ -55,7 +62,7 @@ func TestHas(t *testing.T) {
 			if table.Has(chains) {
 				t.Errorf("%s is still found after %s", table, loss)
 			}
-			if isLeftEmpty := strings.HasPrefix(loss, "flush table"); table.exists() != isLeftEmpty {
+			if isLeftEmpty := strings.HasPrefix(loss, "flush table"); exists(t, table) != isLeftEmpty {
 				t.Errorf("after %s, it is wrong about whether %s exists", loss, table)
 			}
 			if table.Has("") {
@@ -108,13 +115,13 @@ func TestSavedTables(t *testing.T) {
 
 	// A ruleset that was saved before the last ban was lifted does not bring that back.
 	saved := "table inet " + string(Banned) + " {\n" + bans + "}\n"
-	if err := errors.Join(Banned.Put(ctx, ""), load(ctx, saved+IncludeLine+"\n")); err != nil || Banned.exists() {
+	if err := errors.Join(Banned.Put(ctx, ""), load(ctx, saved+IncludeLine+"\n")); err != nil || exists(t, Banned) {
 		t.Errorf("the reload has brought the bans back: %v", err)
 	}
 	if err := load(ctx, saved); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Repair(ctx); err != nil || Banned.exists() {
+	if _, err := Repair(ctx); err != nil || exists(t, Banned) {
 		t.Errorf("the repair has left the bans: %v", err)
 	}
 }

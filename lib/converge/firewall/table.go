@@ -24,32 +24,47 @@ type Table string
 const (
 	Internal Table = "iwx-firewall" // closes the internal ports
 	Diverted Table = "iwx-haproxy"  // sends visitors to HAProxy
-	Direct   Table = "iwx-direct"   // gets direct routing through ufw and firewalld
+	Direct   Table = "iwx-direct"   // gets the packets for IPVS past ufw, firewalld and Docker
 	Marked   Table = "iwx-ipvs"     // sends HTTP and HTTPS to their common pool in IPVS
 	Banned   Table = "iwx-bans"     // blocks visitors
 	Outgoing Table = "iwx-smtp"     // keeps sites from port 25 of outside hosts
 
 	Localhost Table = "iwx-localhost" // leads 127.0.0.1:3306 to the database forwarder
+	HostKeys  Table = "iwx-sftp"      // leads SSH to the sshd with the host keys that customers know
+	Sendmail  Table = "iwx-mail"      // keeps sites from all SMTP ports
+	Relay     Table = "iwx-relay"     // marks the replies to the relay
+
+	// RelayTimeouts has connection tracking forget closed connections soon. It is apart, since a kernel may lack that feature.
+	RelayTimeouts Table = "iwx-relay-timeouts"
 )
+
+// allTables returns the tables above. The administrator may have others with similar names.
+func allTables() []Table {
+	return []Table{Internal, Diverted, Direct, Marked, Banned, Outgoing, Localhost, HostKeys, Sendmail, Relay, RelayTimeouts}
+}
 
 // revision returns the comment by which a version of the rules can be recognized.
 func revision(chains string) string { return fmt.Sprintf("%.8x", sha256.Sum256([]byte(chains))) }
 
-// Has reports whether Put has been called with these chains, and the kernel still has them.
+// Has reports whether Put has been called with these chains, and the kernel still has them. It is false if the kernel
+// cannot be asked, so that Put is tried and reports the error.
 func (t Table) Has(chains string) bool {
 	saved, wanted := t.savedRevision(), revision(chains)
-	if chains == "" && saved == "" {
-		return !t.exists()
+	wasNeverPut := chains == "" && saved == ""
+	if saved != wanted && !wasNeverPut {
+		return false
 	}
-	return saved == wanted && t.hasRevision(wanted)
+	has, err := t.hasRevision(wanted)
+	return has && err == nil
 }
 
-func (t Table) hasRevision(wanted string) bool {
+func (t Table) hasRevision(wanted string) (bool, error) {
 	if wanted == revision("") {
-		return !t.exists()
+		exists, err := t.exists()
+		return !exists, err
 	}
-	rules := t.rules("revision") // There are more if a saved ruleset has been loaded on top of the table.
-	return len(rules) == 1 && strings.Contains(rules[0], wanted)
+	rules, err := t.rules("revision") // There are more if a saved ruleset has been loaded on top of the table.
+	return len(rules) == 1 && strings.Contains(rules[0], wanted), err
 }
 
 // Put replaces the table's chains in one transaction, or deletes the table if there are none. It saves them for Repair and
@@ -67,16 +82,20 @@ func (t Table) put(ctx context.Context, chains string) error {
 		return err
 	}
 	defer lock.Close()
-	text := fmt.Sprintf("add table inet %s; delete table inet %[1]s\n", t)
-	// A deleted table keeps a file too, so that a ruleset which was saved earlier does not bring it back.
-	if chains != "" {
-		text += fmt.Sprintf("table inet %s {\n%schain revision { return comment %q; }\n}\n", t, chains, revision(chains))
-	}
 	// Only what the kernel has accepted is saved, since an error would make the administrator's reload fail.
-	if err := load(ctx, text); err != nil {
+	if err := load(ctx, t.commands(chains)); err != nil {
 		return err
 	}
-	return atomicfile.Write(t.savedFile(), []byte(revisionMark+revision(chains)+"\n"+text), 0o600)
+	return t.save(chains)
+}
+
+// commands returns those of nft that replace the table, or delete it if there are no chains.
+func (t Table) commands(chains string) string {
+	deletion := fmt.Sprintf("add table inet %s; delete table inet %[1]s\n", t)
+	if chains == "" {
+		return deletion
+	}
+	return deletion + fmt.Sprintf("table inet %s {\n%schain revision { return comment %q; }\n}\n", t, chains, revision(chains))
 }
 
 // load runs commands of nft in one transaction.
@@ -102,11 +121,8 @@ func Explain(err error) error {
 
 // DeleteTables deletes all tables of this package and the files of deleted ones, as far as it can.
 func DeleteTables(ctx context.Context) {
-	_, _, _ = Internal.Put(ctx, ""), Banned.Put(ctx, ""), Outgoing.Put(ctx, "")
-	_ = Localhost.Put(ctx, "")
-	DeleteBalancerTables(ctx)
-	for _, table := range savedTables() {
-		if table.Has("") {
+	for _, table := range allTables() {
+		if table.Put(ctx, "") == nil {
 			_ = atomicfile.Remove(table.savedFile())
 		}
 	}

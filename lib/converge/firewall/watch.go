@@ -3,6 +3,7 @@ package firewall
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"time"
@@ -18,15 +19,18 @@ import (
 const restFor = 20 * time.Millisecond
 
 // Watch calls Repair whenever the kernel reports a change of its tables, routing rules, routes or links, and then calls
-// changed. It runs until ctx ends, and fails if it cannot listen to the kernel or repair a table.
+// changed. It runs until ctx ends, and fails if it cannot listen to the kernel or repair a table. Call it again then.
 func Watch(ctx context.Context, log *slog.Logger, changed func(context.Context)) error {
-	reported := wait.NewSignal()
+	if err := markUnusedTables(ctx); err != nil {
+		return err
+	}
 	groups := map[int][]int{
 		unix.NETLINK_NETFILTER: {unix.NFNLGRP_NFTABLES},
 		unix.NETLINK_ROUTE: {
 			unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV6_RULE, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_LINK,
 		},
 	}
+	var conns []*netlink.Conn
 	for family, numbers := range groups {
 		var bits uint32
 		for _, number := range numbers {
@@ -39,8 +43,17 @@ func Watch(ctx context.Context, log *slog.Logger, changed func(context.Context))
 		if err != nil {
 			return err
 		}
-		defer conn.Close() // This ends the goroutine too.
-		panics.Start(func() error { return signalReports(conn, reported) })
+		defer conn.Close()
+		conns = append(conns, conn)
+	}
+	return repairOnReports(ctx, log, conns, changed)
+}
+
+// repairOnReports is the loop of Watch. It fails as soon as one of the sockets does. Closing them ends its goroutines.
+func repairOnReports(ctx context.Context, log *slog.Logger, conns []*netlink.Conn, changed func(context.Context)) error {
+	reported, failed := wait.NewSignal(), make(chan error, len(conns))
+	for _, conn := range conns {
+		go func() { failed <- panics.Catch(func() error { return signalReports(conn, reported) }) }()
 	}
 	for {
 		repaired, err := Repair(ctx)
@@ -54,7 +67,11 @@ func Watch(ctx context.Context, log *slog.Logger, changed func(context.Context))
 		if wait.Sleep(ctx, restFor) != nil {
 			return nil
 		}
-		if _, err := wait.For(ctx, reported, wait.Long); err != nil {
+		select {
+		case <-reported:
+		case err := <-failed:
+			return fmt.Errorf("listen to the kernel: %w", err)
+		case <-ctx.Done():
 			return nil
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 // smtpTable is the table of nftables, nft(8), that closes SMTP to the programs of sites. They can then send mail by
 // sendmail(1) only, which has a limit.
-const smtpTable firewall.Table = "iwx-mail"
+const smtpTable = firewall.Sendmail
 
 // smtpChains returns the rules for the users with these ids, "20000-29999"; "" is for none.
 func smtpChains(uids string) string {

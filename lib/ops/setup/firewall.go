@@ -38,7 +38,7 @@ func (here *Host) nftablesStep() Step {
 func (here *Host) includeStep() Step {
 	config := firewall.Config{Root: here.Root}
 	return Step{
-		what: "include iwx's tables in " + firewall.ConfigFile,
+		what: "include iwx's tables in " + config.File(),
 		done: func() (bool, error) {
 			if here.Identity != nil { // A member's file may be tracked, so the status leaves that to the administrator.
 				return true, nil

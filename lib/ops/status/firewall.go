@@ -3,6 +3,7 @@ package status
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -24,15 +25,32 @@ type FirewallWatcher struct {
 // Find implements board.Find.
 func (w FirewallWatcher) Find(context.Context, []condition.Condition) ([]condition.Condition, error) {
 	list := relayhost.UFWConditions(w.Profile())
-	dropsTables, err := firewall.Config{Root: w.Server.Root}.DropsTables()
-	if dropsTables {
-		list = append(list, condition.Condition{
-			Kind: condition.KindNFTables, State: "drops iwx's rules", Severity: condition.Warning,
-			Detail: "a reload of " + firewall.ConfigFile + " would cut connections, and lift bans for a moment",
-			Hint:   "on {nodes}, or on the manager if you push that file: echo '" + firewall.IncludeLine + "' >>" + firewall.ConfigFile,
-		})
+	harm, err := w.harmOfReload()
+	return slices.Concat(list, harm, w.connectionTable()), err
+}
+
+// harmOfReload returns a warning if a reload of nftables.service would not leave iwx's tables as they are.
+func (w FirewallWatcher) harmOfReload() ([]condition.Condition, error) {
+	config := firewall.Config{Root: w.Server.Root}
+	reload, err := config.Reload()
+	if err != nil {
+		return nil, err
 	}
-	return append(list, w.connectionTable()...), err
+	c := condition.Condition{
+		Kind: condition.KindNFTables, Severity: condition.Warning,
+		Hint: "on {nodes}, or on the manager if you push that file: echo '" + firewall.IncludeLine + "' >>" + config.File(),
+	}
+	switch {
+	case reload.Drops:
+		c.State = "drops iwx's rules"
+		c.Detail = "a reload of " + config.File() + " would cut connections, and lift bans for a moment"
+	case reload.Revives:
+		c.State = "has a copy of iwx's rules"
+		c.Detail = "a reload of " + config.File() + " would bring back former bans and diversions for a moment"
+	default:
+		return nil, nil
+	}
+	return []condition.Condition{c}, nil
 }
 
 // connectionTable returns a warning if the kernel is about to drop connections that it cannot track.

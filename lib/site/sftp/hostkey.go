@@ -25,7 +25,7 @@ const (
 	socketUnit = "iwx-sftp.socket"
 	socketPort = 2486 // as in that unit
 
-	table firewall.Table = "iwx-sftp"
+	table = firewall.HostKeys
 )
 
 // Applier is the converge.Applier of siteitem.KindHostKeys. Run is iwx's directory below /run.

@@ -65,6 +65,7 @@ func debian() *Family {
 		},
 		VarnishModules: "/usr/lib/*/varnish/vmods",
 		Authorities:    "/etc/ssl/certs/ca-certificates.crt",
+		NFTablesFile:   "/etc/nftables.conf",
 	}
 }
 

@@ -75,5 +75,8 @@ func enterpriseLinux() *Family {
 		},
 		VarnishModules: "/usr/lib64/varnish/vmods",
 		Authorities:    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+
+		NFTablesFile:    "/etc/sysconfig/nftables.conf",
+		NFTablesFlushes: true,
 	}
 }

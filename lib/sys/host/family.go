@@ -32,6 +32,9 @@ type Family struct {
 
 	VarnishModules string // pattern for the directory of Varnish's modules
 	Authorities    string // file with the certificates of the trusted authorities
+
+	NFTablesFile    string // what nftables.service loads
+	NFTablesFlushes bool   // a reload of that service flushes the ruleset, whatever the file says
 }
 
 // Families returns all families. The first one stands for unknown distributions.

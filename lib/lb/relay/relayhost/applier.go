@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/converge"
+	"iwx/lib/converge/firewall"
 	"iwx/lib/lb/relay"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
@@ -65,6 +66,9 @@ func (a Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err := prepare(ctx, spec); err != nil {
 		return err
 	}
+	if !spec.OneMachine() {
+		_ = firewall.RelayTimeouts.Put(ctx, shortTimeouts(spec)) // Without them, the status reports a table that fills up.
+	}
 	if _, err := relay.Send(ctx, a.Paths.Relay, relay.Order{}); err != nil {
 		if err := a.start(ctx); err != nil {
 			return err
@@ -99,7 +103,7 @@ func (a Applier) Remove(ctx context.Context, item converge.Item) error {
 	if spec := converge.SpecOf[relay.Spec]([]converge.Item{item}, relay.Kind); spec.OneMachine() {
 		return nil
 	}
-	return errors.Join(table.Put(ctx, ""), timeouts.Put(ctx, ""), deleteRoutes())
+	return errors.Join(table.Put(ctx, ""), firewall.RelayTimeouts.Put(ctx, ""), deleteRoutes())
 }
 
 // Follow updates the relay's rules after the kernel's have changed, if the profile has a relay. Another program may have
@@ -118,7 +122,6 @@ func prepare(ctx context.Context, spec relay.Spec) error {
 	if err := putMarks(ctx, marks(spec)); err != nil {
 		return err
 	}
-	_ = timeouts.Put(ctx, shortTimeouts(spec)) // Without them, the status reports a table that fills up.
 	return addRoutes(spec)
 }
 

@@ -18,7 +18,7 @@ import (
 )
 
 // table has the relay's rules in nftables.
-const table firewall.Table = "iwx-relay"
+const table = firewall.Relay
 
 // Other programs test single bits of a mark, so these have none that Docker, Kubernetes, Calico, Cilium or Tailscale use.
 const (
@@ -97,25 +97,6 @@ func restrictions(spec relay.Spec) []firewall.Restriction {
 		own = append(own, address.Addr())
 	}
 	return firewall.UFWRestrictions("/", spec.Ports, own, spec.Cluster)
-}
-
-// timeouts has the rules by which connection tracking forgets the relay's connections soon after they have closed. It is
-// a table of its own, since a kernel may lack that feature.
-const timeouts firewall.Table = "iwx-relay-timeouts"
-
-// shortTimeouts returns those rules. They are for the connections to the relays, from this one, and through HAProxy.
-func shortTimeouts(spec relay.Spec) string {
-	var objects, rules string
-	for _, addr := range destinations(spec) {
-		family := firewall.Family(addr)
-		objects += fmt.Sprintf("ct timeout short_%s { protocol tcp; l3proto %[1]s; policy = { time_wait: 2, close: 2 }; }\n", family)
-		services := lb.Proxiable()
-		ports := slices.Concat(lb.Ports(services), lb.ProxyPorts(services))
-		rules += fmt.Sprintf("ct state new meta nfproto %s tcp dport %s ct timeout set short_%s\n",
-			map[string]string{"ip": "ipv4", "ip6": "ipv6"}[family], portSet(ports), family)
-	}
-	const afterTracking = -190
-	return objects + firewall.Chain("filter", "prerouting", afterTracking, rules) + firewall.Chain("filter", "output", afterTracking, rules)
 }
 
 // portSet returns an anonymous set of nft(8).
