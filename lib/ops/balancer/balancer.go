@@ -124,7 +124,7 @@ func Run(c context.Context, s *local.Server, log *slog.Logger, level *slog.Level
 			daemon.Member{Name: "watch", Run: b.watch},
 			b.repeat("path test", b.testPaths),
 			b.repeat("diversion to HAProxy", b.divert),
-			b.repeat("rules for direct routing", b.admitClosing),
+			b.repeat("rules for IPVS", b.clearWayToIPVS),
 			daemon.Member{Name: "save", Run: b.save},
 			daemon.Member{Name: "pulse", Run: b.ownPulse},
 			daemon.Member{Name: "control", Run: func(ctx context.Context) error {

@@ -3,7 +3,6 @@ package balancer
 import (
 	"context"
 	"maps"
-	"os"
 	"reflect"
 	"slices"
 	"time"
@@ -11,7 +10,6 @@ import (
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/condition"
-	"iwx/lib/converge/firewall"
 	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/sys/atomicfile"
@@ -187,20 +185,4 @@ func (b *balancer) divert(ctx context.Context, w *wanted) (time.Duration, error)
 		return lookEvery, err
 	}
 	return wait.Long, nil
-}
-
-// admitClosing looks whether ufw or firewalld is on. With direct routing, the manager sees only the client's half of a
-// connection, so those would drop its closing packets as invalid unless they are untracked.
-func (b *balancer) admitClosing(ctx context.Context, w *wanted) (time.Duration, error) {
-	_, noFirewalld := os.Stat("/run/firewalld")
-	if noFirewalld != nil && firewall.UFW("/") == nil {
-		return lookEvery, nil
-	}
-	rules := ""
-	for _, p := range w.setup.Policies {
-		if w.setup.KeepsVIP(&p) && !w.setup.External {
-			rules += firewall.To(p.Key()) + " tcp flags & (fin | rst) != 0 notrack\n"
-		}
-	}
-	return lookEvery, firewall.Direct.Put(ctx, firewall.Chain("filter", "prerouting", -300, rules))
 }
