@@ -50,7 +50,7 @@ func layers() [][]string {
 		// the server that a tool runs on
 		{"lib/local", "lib/local/teardown", "lib/local/held", "lib/local/front"},
 		// MariaDB and restic
-		{"lib/database", "lib/database/databasetest", "lib/database/direct", "lib/database/sqldump", "lib/database/recovery", "lib/database/replication", "lib/snapshot"},
+		{"lib/database", "lib/database/databasetest", "lib/database/direct", "lib/database/sqldump", "lib/database/recovery", "lib/database/replication", "lib/database/sqlitecopy", "lib/snapshot"},
 		// the desired and the observed state
 		{"lib/desired", "lib/desired/zonestate", "lib/nodestatus", "lib/nodestatus/await", "lib/nodestatus/logs"},
 		// what sites, mail and DNS add to a server, and applying its profile
@@ -111,10 +111,10 @@ func drivers() map[string]string {
 		"go.yaml.in/yaml":                          "lib/archive/cpanel",
 		"github.com/gomodule/redigo":               "lib/site/phpfpm/sessions",
 		"github.com/klauspost/compress":            "lib/archive",
-		"modernc.org/sqlite":                       "lib/state",
+		"modernc.org/sqlite":                       "lib/state lib/database/sqlitecopy",
 		"mvdan.cc/sh/v3":                           "lib/queue/lint",
 		"github.com/go-sql-driver/mysql":           "lib/database/direct",
-		"database/sql":                             "lib/sys/testenv lib/state lib/database/direct",
+		"database/sql":                             "lib/sys/testenv lib/state lib/database/direct lib/database/sqlitecopy",
 	}
 }
 
@@ -306,7 +306,7 @@ func TestBreachesAreFound(t *testing.T) {
 		{"lib/unlisted/a.go", `package unlisted`, "lib/unlisted is not in the order of packages"},
 		{"lib/state/helpers/a.go", `package helpers`, "lib/state/helpers is not in the order of packages\nlib/state/helpers says nothing about what is in it"},
 		{"lib/queue/a.go", `package queue; import "github.com/alecthomas/kong"`, "lib/queue/a.go imports github.com/alecthomas/kong, which is for lib/cli alone"},
-		{"lib/cluster/api/a.go", `package api; import _ "modernc.org/sqlite/lib"`, "lib/cluster/api/a.go imports modernc.org/sqlite/lib, which is for lib/state alone"},
+		{"lib/cluster/api/a.go", `package api; import _ "modernc.org/sqlite/lib"`, "lib/cluster/api/a.go imports modernc.org/sqlite/lib, which is for lib/state lib/database/sqlitecopy alone"},
 		{"lib/cluster/api/a.go", `package api; import "filippo.io/age/armor"`, "lib/cluster/api/a.go imports filippo.io/age/armor, which is for lib/cluster/statebackup alone"},
 		{"lib/sys/daemon/a.go", `package daemon; import "github.com/coreos/go-systemd/v22/dbus"`, "lib/sys/daemon/a.go imports github.com/coreos/go-systemd/v22/dbus, which is for lib/sys/systemd alone"},
 		{"lib/queue/a.go", `package queue; import "os"; func f() { os.Exit(1) }`, "lib/queue/a.go uses os.Exit"},

@@ -38,6 +38,8 @@ type grammar struct {
 	Keep    keepVerb    `cmd:"" help:"Name a snapshot, and keep it until it is released."`
 	Release releaseVerb `cmd:"" help:"Let a kept snapshot expire like the others."`
 	Verify  verifyVerb  `cmd:"" help:"Check that the snapshots can be restored, and repair damage."`
+
+	SQLite sqliteVerb `cmd:"" name:"sqlite" hidden:"" help:"Read SQLite databases without root's rights (internal)."`
 }
 
 // ProvideServer opens this server for verbs that take it, see cli.Tool.
