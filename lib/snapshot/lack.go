@@ -100,9 +100,7 @@ func (r *Repository) exclusions(parents, caches []string) (options []string) {
 func (s Snapshot) Excluded(name string) bool {
 	return slices.ContainsFunc(s.Excludes, func(exclusion string) bool {
 		_, pattern, found := strings.Cut(exclusion, anyDepth)
-		parts := strings.Split(name, "/")
-		matches, _ := path.Match(pattern, strings.Join(parts[max(0, len(parts)-1-strings.Count(pattern, "/")):], "/"))
-		return found && matches
+		return found && matchesEnd(pattern, name)
 	})
 }
 

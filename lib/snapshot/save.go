@@ -49,11 +49,20 @@ type Content struct {
 	Name    string   // see Snapshot.Names; "" for none
 
 	ExcludedDatabases []string // see Snapshot.Skipped
+
+	// CopySQLite, unless it is nil, runs just before restic, and may add to Lacks. leftOut reports whether the snapshot
+	// skips a path, with --root, whose directory it stores.
+	CopySQLite func(leftOut func(path string) bool) error
 }
 
 // Save takes a snapshot.
 func (r *Repository) Save(ctx context.Context, c Content) (*Saved, error) {
 	caches := r.findCaches(ctx, c)
+	if c.CopySQLite != nil {
+		if err := c.CopySQLite(r.leftOut(c.Homes, caches)); err != nil {
+			return nil, err
+		}
+	}
 	paths, options := c.Paths, append([]string{"--host", r.cluster}, r.exclusions(c.Homes, caches)...)
 	if c.Name != "" {
 		options = append(options, "--tag", nameTag+c.Name)

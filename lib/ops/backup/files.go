@@ -82,7 +82,7 @@ func (r *Recovery) restoreCopy(s *site.Site, found snapshot.Copy, dir, what, to 
 		if err := check(stage); err != nil {
 			return err
 		}
-		switch err := r.putBack(stage.path(dir, moved), s, place); {
+		switch err := r.putBackWithJournals(stage, stage.path(dir, moved), s, place); {
 		case errors.Is(err, fs.ErrExist):
 			return taken
 		case errors.Is(err, fs.ErrNotExist) && what != ".":
@@ -161,7 +161,7 @@ func (r *Recovery) restoreOutside(s *site.Site, found snapshot.Copy, from, to st
 		return fault.Hint(err, "choose a directory in /root, or a name in the site's directory: --to old")
 	}
 	if !atomicfile.IsMissing(to) {
-		return fault.Hint(fault.New(fault.Failed, "%s already exists", to), "choose another name")
+		return errTaken(to)
 	}
 	if r.DryRun {
 		return r.printPlan(found, to)
@@ -170,12 +170,16 @@ func (r *Recovery) restoreOutside(s *site.Site, found snapshot.Copy, from, to st
 		if err := prepare(stage); err != nil {
 			return err
 		}
-		err := atomicfile.RenameNew(stage.path(from), to)
+		err := renameWithJournals(stage.path(from), to)
 		if err == nil {
 			r.Notef("restored %s: %s; the site's UID is %d", to, describe(found), s.UID)
 		}
 		return err
 	}, found)
+}
+
+func errTaken(name string) error {
+	return fault.Hint(fault.New(fault.Failed, "%s already exists", name), "choose another name")
 }
 
 // onlyRoot fails if another user than root could replace a part of the path by a link.

@@ -222,7 +222,7 @@ func (r *Recovery) restoreBehind(s *site.Site, target, rest, to string, replace 
 		}
 		if !r.exists(from) {
 			r.exchanged[s.UID] = true
-			return r.noteRestored(r.onDisk(from), found, r.putBack(stage.path(from), &around, name))
+			return r.noteRestored(r.onDisk(from), found, r.putBackWithJournals(stage, stage.path(from), &around, name))
 		}
 		if replace && stage.damaged != nil {
 			return fault.Errorf("nothing was replaced: %w", stage.damaged)

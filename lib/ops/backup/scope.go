@@ -38,7 +38,7 @@ type swap struct {
 // prepare returns the paths to exchange at or below name. It deletes the other staged files, so that after the
 // exchange the stage has only the previous files. It does not change the live ones.
 func (w *swap) prepare(name string, inLive bool) (names []string, err error) {
-	staged, covered := path.Join(w.staged.Dir, name), w.covers(name)
+	staged, covered := path.Join(w.staged.Dir, name), w.includes(name)
 	mixed := name == "." || slices.ContainsFunc(slices.Concat(w.paths, w.borders), func(border string) bool {
 		return ownership.Within(border, name) && w.covers(border) != covered && (!covered || w.live.Has(border) || w.staged.Has(border))
 	})

@@ -154,6 +154,9 @@ type snapshotRun struct {
 }
 
 func (r *snapshotRun) warn(text string) {
+	if slices.Contains(r.warnings, text) { // A snapshot is tried again if the repository was full.
+		return
+	}
 	r.warnings = append(r.warnings, text)
 	r.Warnf("%s", errors.New(text)) // as an error, its lines are joined by semicolons
 }
@@ -344,7 +347,7 @@ func (r *snapshotRun) save() (*snapshot.Saved, error) {
 		needed = append(needed, r.programPaths(s)...)
 	}
 	return r.repository.Save(r.ctx, snapshot.Content{Paths: snapshot.Source(r.Server), Homes: lists.Unique(homes),
-		Partial: r.partial, Lacks: r.lacks, Needed: needed, Name: r.name, ExcludedDatabases: r.excluded})
+		Partial: r.partial, Lacks: r.lacks, Needed: needed, Name: r.name, ExcludedDatabases: r.excluded, CopySQLite: r.copySQLite})
 }
 
 // programPaths returns the directories and the files from which the programs of a site run.

@@ -26,7 +26,7 @@ import (
 )
 
 // Verify proves that the snapshots can be restored, and records the result for the status. It reads the repository and
-// repairs damage, restores a sample of files, and loads the database dumps into a throwaway server.
+// repairs damage, restores a sample of files, checks the SQLite databases, and loads the dumps into a throwaway server.
 //
 // The data and the databases are divided into snapshot.Parts parts. With daily, it takes only the part that has waited
 // longest, and those that had a problem. The error has the code Unhealthy if something cannot be restored.
@@ -44,7 +44,7 @@ func Verify(ctx context.Context, server *local.Server, daily bool) error {
 	if err != nil {
 		return err
 	}
-	v := &verifier{Recovery: New(ctx, server, Options{}), results: map[int]*state.Verification{}}
+	v := &verifier{Recovery: New(ctx, server, Options{}), results: map[int]*state.Verification{}, sqlite: map[string]snapshot.Copy{}}
 	v.choose(earlier, daily)
 	err = v.run()
 	if ctx.Err() != nil || location == "" {
@@ -65,6 +65,9 @@ func Verify(ctx context.Context, server *local.Server, daily bool) error {
 	}
 	server.Notef("verified %s: read %d%% of the data, restored %s and loaded %s", v.repository.Location, 100*len(v.parts)/snapshot.Parts,
 		human.Count(v.files, "sample file", "sample files"), human.Count(v.dumps, "database dump", "database dumps"))
+	if v.checked > 0 {
+		server.Notef("checked %s", human.Count(v.checked, "SQLite database", "SQLite databases"))
+	}
 	return nil
 }
 
@@ -77,6 +80,9 @@ type verifier struct {
 	results      map[int]*state.Verification // for whole and each of parts
 	problems     fault.List
 	files, dumps int // that were restored and loaded
+
+	sqlite  map[string]snapshot.Copy // the copy of each SQLite database in the parts, or else its record
+	checked int                      // of those
 }
 
 // choose chooses the parts to verify.
@@ -135,6 +141,9 @@ func (v *verifier) run() error {
 		return err
 	}
 	if err := v.restoreSample(sample); err != nil {
+		return err
+	}
+	if err := v.checkSQLite(); err != nil {
 		return err
 	}
 	return v.loadDumps(dumps, due)
@@ -249,6 +258,8 @@ func (v *verifier) pick(due map[string]dueDatabase) (sample, dumps []snapshot.Co
 		case f.Type != "file":
 		case due[f.Path].name != "":
 			dumps = append(dumps, c)
+		case strings.HasPrefix(f.Path, snapshot.SQLiteCopies+"/"):
+			v.addSQLite(c)
 		case f.Path == snapshot.StateBackup:
 			always = append(always, c)
 		case f.Size > sampleSize || len(f.Path) > 1000 || strings.ContainsRune(f.Path, utf8.RuneError): // restic cannot print such a name
@@ -298,6 +309,15 @@ func (v *verifier) try(copies []snapshot.Copy, use func(c snapshot.Copy, file st
 // dumpBytes limits the size of the dumps that are restored at once, unless one alone is larger.
 const dumpBytes = 1 << 30
 
+// batchSize returns how many of the first dumps are restored at once.
+func batchSize(dumps []snapshot.Copy) int {
+	n, size := 1, dumps[0].Size
+	for ; n < min(len(dumps), sampleFiles) && size+dumps[n].Size <= dumpBytes; n++ {
+		size += dumps[n].Size
+	}
+	return n
+}
+
 // loadDumps loads dumps from the snapshot into a throwaway database server.
 func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]dueDatabase) error {
 	if len(dumps) == 0 {
@@ -320,10 +340,7 @@ func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]dueDatabase) 
 		v.note(whole, state.VerifiedOK, sqldump.ErrMySQLDump.Error())
 	})
 	for total := len(dumps); len(dumps) > 0; {
-		n, size := 1, dumps[0].Size
-		for ; n < min(len(dumps), sampleFiles) && size+dumps[n].Size <= dumpBytes; n++ {
-			size += dumps[n].Size
-		}
+		n := batchSize(dumps)
 		err := v.try(dumps[:n], func(c snapshot.Copy, file string) error {
 			of := due[c.Path]
 			wait.Report(v.ctx, "%d of %d, %s", v.dumps+1, total, of.name)

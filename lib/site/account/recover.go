@@ -17,6 +17,7 @@ import (
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/flock"
 	"iwx/lib/sys/lists"
+	"iwx/lib/sys/sqlitefile"
 )
 
 // Lost returns the sites whose directory is missing: their files are lost, or not where they should be.
@@ -147,35 +148,66 @@ const ReplacedPrefix = "replaced-"
 
 // Exchange swaps files or directories of a site with their counterparts in aside, a directory in the site's
 // directory. names are relative to both, and may be missing in one of them. It follows no link and deletes
-// nothing, so an interruption only leaves some of them unswapped.
+// nothing, so an interruption only leaves some of them unswapped. An SQLite database takes its journals along.
 func (h Homes) Exchange(s *site.Site, aside string, names []string) error {
 	dir, err := os.OpenFile(filepath.Join("/", h.Root, s.Dir), os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
+	isDatabase := map[string]bool{}
 	for _, name := range names {
-		if err := exchange(dir, path.Dir(name), path.Join(aside, path.Dir(name)), path.Base(name)); err != nil {
+		isDatabase[name] = isSQLite(dir, name) || isSQLite(dir, path.Join(aside, name))
+	}
+	for _, name := range names {
+		if isDatabase[sqlitefile.DatabaseOf(name)] {
+			continue
+		}
+		if err := exchange(dir, aside, name, isDatabase[name]); err != nil {
 			return &fs.PathError{Op: "replace", Path: filepath.Join(dir.Name(), name), Err: err}
 		}
 	}
 	return nil
 }
 
-// exchange swaps the entries called name of two directories below top.
-func exchange(top *os.File, liveDir, asideDir, name string) error {
-	live, err := openIn(top, liveDir, unix.O_RDONLY|unix.O_DIRECTORY)
+// isSQLite reports whether a path below top is an SQLite database.
+func isSQLite(top *os.File, name string) bool {
+	dir, err := openIn(top, path.Dir(name), unix.O_RDONLY|unix.O_DIRECTORY)
+	if err != nil {
+		return false
+	}
+	defer dir.Close()
+	return sqlitefile.KindAt(int(dir.Fd()), path.Base(name)) != sqlitefile.Other
+}
+
+// exchange swaps a path below top with the same path below its subdirectory asideDir.
+func exchange(top *os.File, asideDir, name string, isDatabase bool) error {
+	live, err := openIn(top, path.Dir(name), unix.O_RDONLY|unix.O_DIRECTORY)
 	if err != nil {
 		return err
 	}
 	defer live.Close()
-	aside, err := openIn(top, asideDir, unix.O_RDONLY|unix.O_DIRECTORY)
+	aside, err := openIn(top, path.Join(asideDir, path.Dir(name)), unix.O_RDONLY|unix.O_DIRECTORY)
 	if err != nil {
 		return err
 	}
 	defer aside.Close()
-	l, a := int(live.Fd()), int(aside.Fd())
-	err = unix.Renameat2(l, name, a, name, unix.RENAME_EXCHANGE)
+	bases := []string{path.Base(name)}
+	if isDatabase { // A program that opened it too early would apply the previous journals to it.
+		defer sqlitefile.Lock(int(aside.Fd()), bases[0])()
+		bases = append(bases, sqlitefile.Journals(bases[0])...)
+	}
+	for _, base := range bases {
+		if err == nil && len(base) <= unix.NAME_MAX {
+			err = swapEntries(int(live.Fd()), int(aside.Fd()), base)
+		}
+	}
+	return errors.Join(err, live.Sync(), aside.Sync())
+}
+
+// swapEntries swaps the entries called name of the open directories l and a.
+func swapEntries(l, a int, name string) error {
+	err := unix.Renameat2(l, name, a, name, unix.RENAME_EXCHANGE)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINVAL) { // one is missing, or this is NFS
 		const parked = ".iwx-replaced"
 		rename := func(from int, old string, to int, name string) error {
@@ -191,5 +223,5 @@ func exchange(top *os.File, liveDir, asideDir, name string) error {
 			err = rename(a, parked, a, name)
 		}
 	}
-	return errors.Join(err, live.Sync(), aside.Sync())
+	return err
 }

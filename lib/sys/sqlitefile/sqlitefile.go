@@ -87,3 +87,15 @@ func hasUsualName(name string) bool {
 	}
 	return false
 }
+
+// Lock takes SQLite's exclusive lock on a database in the open directory dir, if it can do so at once. Until unlock is
+// called, programs that open the database wait before they look at its journals.
+func Lock(dir int, name string) (unlock func()) {
+	fd, err := unix.Openat(dir, name, unix.O_WRONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return func() {}
+	}
+	lockBytes := &unix.Flock_t{Type: unix.F_WRLCK, Start: 1 << 30, Len: 512}
+	_ = unix.FcntlFlock(uintptr(fd), unix.F_OFD_SETLK, lockBytes)
+	return func() { unix.Close(fd) }
+}
