@@ -29,6 +29,9 @@ type Writer struct {
 	// Skipped has a sentence for each entry that Tree has left out or changed.
 	Skipped []string
 
+	// SQLite is nil to store the files of SQLite databases like any others.
+	SQLite *SQLite
+
 	compressor io.WriteCloser // nil for none
 	out        *bufio.Writer
 	tar        *tar.Writer
@@ -166,7 +169,7 @@ func (t *treeWriter) directory(f *os.File, name string) error {
 			if err := t.ctx.Err(); err != nil {
 				return err
 			}
-			err := t.entry(fd, base, name+"/"+base)
+			err := t.entry(f, base, name+"/"+base)
 			if isGone(err) {
 				t.notes.add("%.300q was removed or replaced during the export", name+"/"+base)
 			} else if err != nil {
@@ -188,7 +191,8 @@ func isGone(err error) bool {
 	return false
 }
 
-func (t *treeWriter) entry(dir int, base, name string) error {
+func (t *treeWriter) entry(parent *os.File, base, name string) error {
+	dir := int(parent.Fd())
 	if t.skip(name[len(t.top)+1:]) {
 		return nil
 	}
@@ -210,12 +214,10 @@ func (t *treeWriter) entry(dir int, base, name string) error {
 		defer f.Close()
 		return t.directory(f, name)
 	case unix.S_IFREG:
-		fd, err := unix.Openat(dir, base, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
-		if err != nil {
-			return err
+		if t.SQLite != nil && t.top == FilesDir {
+			return t.userFile(parent, base, name, &st)
 		}
-		defer unix.Close(fd)
-		return t.file(fd, name)
+		return t.regular(dir, base, name)
 	case unix.S_IFLNK:
 		n, err := unix.Readlinkat(dir, base, t.buffer)
 		if err != nil {
@@ -231,6 +233,16 @@ func (t *treeWriter) entry(dir int, base, name string) error {
 		t.notes.add("%.300q is a socket, a named pipe or a device", name)
 	}
 	return nil
+}
+
+// regular adds the file base of the open directory dir as it is.
+func (t *treeWriter) regular(dir int, base, name string) error {
+	fd, err := unix.Openat(dir, base, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	return t.file(fd, name)
 }
 
 func (t *treeWriter) file(fd int, name string) error {

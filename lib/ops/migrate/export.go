@@ -319,6 +319,10 @@ func (e *Export) Write(to io.Writer, compression string) (skipped []string, err 
 	if skipped, err = e.writeDatabases(w, filepath.Join(stage.Dir, "dump")); err != nil {
 		return nil, err
 	}
+	w.SQLite = &archive.SQLite{Scratch: filepath.Join(stage.Dir, "sqlite")}
+	if w.SQLite.Shared, err = snapshot.SQLiteIsShared(e.ctx, e.server, s.Dir, e.sites); err != nil {
+		return nil, err
+	}
 	wait.Report(e.ctx, "files")
 	// The final slash follows a link to another disk, which only root can have put in the place of the directory.
 	if err := w.Tree(e.ctx, archive.FilesDir, filepath.Join("/", e.server.Root, s.Dir)+"/", e.skips); err != nil {
