@@ -49,6 +49,7 @@ type Recovery struct {
 	partial    bool                 // then has neither zones nor mail
 	returning  []string             // the deleted databases that a rollback re-creates
 	replaced   []*site.Database     // the live databases that were restored
+	asStored   bool                 // extract SQLite databases without their consistent copies
 	history    history              // nil before readHistory
 	exchanged  map[uint32]bool      // see Exchanged
 	undo       []string             // for each replacement, the command that undoes it
@@ -304,7 +305,7 @@ func (r *Recovery) restore(near string, place func(staged) error, copies ...snap
 	}
 	result := staged{root: filepath.Join(stage.Dir, "files")} // restic may change the mode of its target
 	done := r.AnnounceIfSlow("restore " + what)
-	skipped, err := r.repository.Restore(r.ctx, copies[0].Snapshot, paths, result.root, copies[0].Except...)
+	skipped, err := r.restoreFiles(copies[0], paths, result.root)
 	done()
 	if err != nil {
 		return err

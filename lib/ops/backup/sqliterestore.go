@@ -8,9 +8,23 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/sqlitefile"
 )
+
+// restoreFiles extracts paths of the snapshot of a copy to a stage.
+func (r *Recovery) restoreFiles(from snapshot.Copy, paths []string, to string) (snapshot.Skipped, error) {
+	if r.asStored {
+		return r.repository.Restore(r.ctx, from.Snapshot, paths, to, from.Except...)
+	}
+	skipped, uncopied, err := r.repository.RestoreConsistent(r.ctx, from.Snapshot, paths, to, from.Except...)
+	if uncopied != nil {
+		r.Warnf("the snapshot has only the plain files of these SQLite databases, so they may be inconsistent: %s", human.JoinAtMost(uncopied, 10))
+		r.Hint("check each one: sqlite3 FILE 'PRAGMA integrity_check'")
+	}
+	return skipped, err
+}
 
 // putBackWithJournals is putBack. If from is an SQLite database, its journals come along, and those that an earlier
 // database has left at the place move to a new directory replaced-TIME.
@@ -73,4 +87,18 @@ func (w *swap) includes(name string) bool {
 		return w.covers(name)
 	}
 	return w.covers(database)
+}
+
+// withJournals returns the names that an exchange of files with the directory aside has moved.
+func (r *Recovery) withJournals(s *site.Site, aside string, names []string) []string {
+	all := slices.Clone(names)
+	for _, name := range names {
+		if !snapshot.IsSQLite(r.onDisk(s.Dir, name)) && !snapshot.IsSQLite(r.onDisk(s.Dir, aside, name)) {
+			continue
+		}
+		for _, journal := range sqlitefile.Journals(name) {
+			all = lists.AppendNew(all, journal)
+		}
+	}
+	return all
 }

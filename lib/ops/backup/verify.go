@@ -45,6 +45,7 @@ func Verify(ctx context.Context, server *local.Server, daily bool) error {
 		return err
 	}
 	v := &verifier{Recovery: New(ctx, server, Options{}), results: map[int]*state.Verification{}, sqlite: map[string]snapshot.Copy{}}
+	v.asStored = true
 	v.choose(earlier, daily)
 	err = v.run()
 	if ctx.Err() != nil || location == "" {

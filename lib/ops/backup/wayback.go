@@ -44,7 +44,7 @@ func (r *Recovery) exchange(s *site.Site, aside string, names []string) error {
 	if err := r.homes.Exchange(s, aside, names); err != nil {
 		return err
 	}
-	for _, name := range names {
+	for _, name := range r.withJournals(s, aside, names) {
 		live, previous := r.onDisk(s.Dir, name), r.onDisk(s.Dir, aside, name)
 		move := "mv -T "
 		if onlyRoot(path.Dir(live)) != nil || onlyRoot(path.Dir(previous)) != nil { // Root must not follow a customer's link.
