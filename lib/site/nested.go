@@ -14,9 +14,9 @@ func IsNestedPattern(pattern string) bool { return strings.Contains(pattern, nes
 // NestedPatterns returns the patterns that keep an outer site of the same user from serving what this site withholds. It
 // returns nil unless this site's document root is below that of outer.
 func (s *Site) NestedPatterns(outer *Site) []string {
-	isSuspended := s.Suspended && !s.SuspendedForSplit
+	isSuspended := s.OwnSettings().Suspended && !s.SuspendedForSplit
 	isPrivate := isSuspended || s.WebApplication() != nil
-	if !isPrivate && len(s.Closed) == 0 || outer.Suspended || !outer.ServesFiles() {
+	if !isPrivate && len(s.Closed) == 0 || !outer.ServesFiles() {
 		return nil
 	}
 	below, isBelow := strings.CutPrefix(s.RelativeRoot(), outer.RelativeRoot()+"/")

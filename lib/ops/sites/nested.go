@@ -68,7 +68,7 @@ func (e *Editor) followPatterns(ctx context.Context, ch *Change, outer site.Spec
 	if !outer.Suspended {
 		updated.VHost, err = render.VHost(e.Server, e.Web, &updated.Site)
 	}
-	if err == nil && inChange < 0 {
+	if err == nil && inChange < 0 && !outer.Suspended {
 		err = e.checkTemplateOpensNothing(ctx, &outer)
 	}
 	if err != nil {
