@@ -9,6 +9,7 @@ const (
 	ProtocolRelay     = 5 // of 0.2.3587: the relay, shared users, tracked secrets and the nodes' boards
 	ProtocolRevisions = 6 // pushes without content, as queue.Revision
 	ProtocolFirewalls = 6 // a relay that probes from another server's address, and follows ufw
+	ProtocolWALMode   = 6 // nodes pass the requests for a site with site.Account.ManagerOnly to the manager
 
 	ProtocolOldest = ProtocolRelay     // the manager refuses nodes with an earlier one
 	Protocol       = ProtocolRevisions // of this version

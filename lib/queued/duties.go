@@ -24,6 +24,7 @@ import (
 	"iwx/lib/ops/sites/disk"
 	"iwx/lib/ops/sites/sitehost"
 	"iwx/lib/ops/sites/upkeep"
+	"iwx/lib/ops/sites/walmode"
 	"iwx/lib/ops/status"
 	"iwx/lib/ops/takeover/handover"
 	"iwx/lib/ops/takeover/sentry"
@@ -90,7 +91,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 	stopped := &balancer.Stopped{Server: s, Cluster: known, Switching: switching}
 	copyAccounts := s.Board.Watcher("account copies", (&database.AccountCopier{Server: s, Log: log, Switching: switching}).Find)
 	groups := &users.GroupCache{Root: s.Root}
-	findWAL := func(ctx context.Context) error { return sitehost.FindWAL(ctx, s) }
+	wal := &walmode.Watcher{Server: s, Log: log, Tool: m.toolCommand, Members: m.rules.Members, Switching: switching}
 	closeHomes := s.Board.Watcher("homes", func(ctx context.Context, _ []condition.Condition) ([]condition.Condition, error) {
 		return sitehost.CloseHomes(ctx, s)
 	})
@@ -127,7 +128,7 @@ func (m *managerDaemon) duties() []daemon.Member {
 		m.periodic("DS records", always, daemon.About(time.Hour), askParents, "cannot look up DS records"),
 		duty("site cleanup", m.renewer.Tidy),
 		m.periodic("homes", m.hasSites, daemon.About(time.Hour).OnError(time.Minute), closeHomes, "cannot restrict the users' directories"),
-		m.periodic("SQLite", m.hasApplications, daemon.About(time.Hour), findWAL, "cannot search the sites for SQLite databases"),
+		m.while("SQLite", m.hasApplications, wal.Run),
 		m.periodic("SSH keys", always, daemon.About(24*time.Hour).OnError(time.Hour), findKeys, "cannot search the homes for SSH keys"),
 		m.periodic("traffic", always, daemon.About(trafficEvery), m.traffic.Count, "cannot count site requests"),
 		duty("disk usage", (&disk.Meter{Server: s, Log: log, Promoting: handover.Promoting}).Run),
@@ -172,6 +173,7 @@ func (n *nodeDaemon) duties() []daemon.Member {
 		duty("jobs", n.jobs.Run),
 		duty("channel", n.serveChannel),
 		n.periodic("caches", n.hasCaches, daemon.Every(time.Second), n.caches.Update, "cannot forward the manager's caches"),
+		duty("manager's sites", n.requests.Run),
 		n.while("mail guard", n.hasMail, (&mailnode.Guard{Server: s, Log: log, Creds: n.certificate.Creds}).Run),
 		duty("traffic", func(ctx context.Context) error {
 			if n.replayer.WaitLoaded(ctx) != nil { // The counter needs the epoch.

@@ -64,6 +64,7 @@ func trials() map[string]trial {
 	return map[string]trial{
 		// These have rounds, but not at once.
 		"purge relay":     after(addSite, failRounds),
+		"SQLite":          after(addSite, failRounds),
 		"purges":          after(addSite, failRounds),
 		"query limit":     after(setDatabaseServer, failRounds),
 		"mail guard":      after(addMail, failRounds),

@@ -26,6 +26,7 @@ import (
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/ops/sites/upkeep"
+	"iwx/lib/ops/sites/walmode"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/ops/takeover/handover"
 	"iwx/lib/ops/takeover/mirror"
@@ -155,7 +156,7 @@ func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 		}
 		return standby.Converse(c, log, "a node's channel", func(conn *os.File) error { return m.hub.Attach(c, node, conn) })
 	}
-	if m.jobs, err = upkeep.NewCronJobs(s, log, func() bool { return !m.role.Switching() }); err != nil {
+	if m.jobs, err = upkeep.NewCronJobs(s, log, func() bool { return m.role.CheckServing() == nil }); err != nil {
 		return nil, err
 	}
 
@@ -185,6 +186,9 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 	if successor, err := m.Store.Successor(ctx); err == nil && successor.Switching() {
 		m.role.Undo()
 	}
+	_ = daemon.Try(ctx, m.log, "cannot take over the sites that run only on the manager", func(context.Context) error {
+		return walmode.RunHere(m.Paths)
+	})
 
 	// Open the listening sockets for iwx-api, which runs as a user of its own.
 	err := m.front.Init(ctx)

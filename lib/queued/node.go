@@ -28,6 +28,7 @@ import (
 	"iwx/lib/ops/sites/drift"
 	"iwx/lib/ops/sites/reload"
 	"iwx/lib/ops/sites/upkeep"
+	"iwx/lib/ops/sites/walmode"
 	"iwx/lib/ops/takeover/mirror"
 	"iwx/lib/ops/takeover/sentry"
 	"iwx/lib/ops/users"
@@ -58,6 +59,7 @@ type nodeDaemon struct {
 	link      *channel.Link
 	caches    *caches.Forwarder
 	traffic   *logs.TrafficCounter
+	requests  *walmode.Forwarder
 	copier    *mirror.Copier
 	drift     *tracked.DriftWatcher
 	sentry    *sentry.Sentry
@@ -104,6 +106,8 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 	tunnel := channel.NewTunnel(pki.NodeChannel(id.LogKey, d.certificate.Creds),
 		func(ctx context.Context) (io.ReadWriteCloser, error) { return n.client.Tunnel(ctx, instance) })
 	n.caches = &caches.Forwarder{Lifetime: c, Log: log, Tunnel: tunnel, Profile: d.keeper.Desired}
+	n.requests = &walmode.Forwarder{Paths: d.Paths, Log: log, Tunnel: tunnel}
+	_ = daemon.Try(c, log, "cannot leave sites to the manager", func(context.Context) error { return walmode.RunElsewhere(d.Paths) })
 	n.fetcher.Epoch = func(epoch uint64) {
 		n.mounts.SetEpoch(epoch)
 		n.link.Heard(epoch)

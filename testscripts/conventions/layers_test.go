@@ -54,7 +54,7 @@ func layers() [][]string {
 		// the desired and the observed state
 		{"lib/desired", "lib/desired/zonestate", "lib/nodestatus", "lib/nodestatus/await", "lib/nodestatus/logs"},
 		// what sites, mail and DNS add to a server, and applying its profile
-		{"lib/ops/sites/reload", "lib/ops/sites/drift", "lib/ops/sites/certstatus", "lib/ops/sites/sitehost", "lib/ops/mail", "lib/ops/dns", "lib/ops/caches", "lib/ops/appliers"},
+		{"lib/ops/sites/reload", "lib/ops/sites/drift", "lib/ops/sites/certstatus", "lib/ops/sites/sitehost", "lib/ops/sites/walmode", "lib/ops/mail", "lib/ops/dns", "lib/ops/caches", "lib/ops/appliers"},
 		// the balancer's daemon, and its clients
 		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer/delivery", "lib/ops/balancer"},
 		// commands and files for the nodes

@@ -18,7 +18,7 @@ import (
 )
 
 // This file has tunnels, which are channels in the other direction: the node calls, and the manager connects each call to
-// a TCP port. The session is the same, so only a member can open one, and iwx-api cannot read it.
+// a socket. The session is the same, so only a member can open one, and iwx-api cannot read it.
 
 // TunnelCalls is how many calls one tunnel can carry at a time.
 const TunnelCalls = 4000
@@ -41,7 +41,13 @@ func tunnelSettings() (*http.Protocols, *http.HTTP2Config) {
 var ErrTryAgain = errors.New("the manager is being replaced")
 
 // Connect connects to the target that a node has named, or fails if nodes may not use it.
-type Connect func(ctx context.Context, target string) (*net.TCPConn, error)
+type Connect func(ctx context.Context, target string) (Target, error)
+
+// Target is a TCP or Unix connection on the manager.
+type Target interface {
+	net.Conn
+	CloseWrite() error
+}
 
 // ServeTunnel answers a node's calls on a connection until that or ctx has ended. It closes the connection.
 func (h *Hub) ServeTunnel(ctx context.Context, node string, raw io.ReadWriteCloser, connect Connect) error {

@@ -25,7 +25,7 @@ func (f *fixture) tunnel(id string, connect Connect) (tunnel *Tunnel, ended <-ch
 }
 
 // connectEcho implements Connect, for a target that repeats what it gets.
-func (f *fixture) connectEcho(context.Context, string) (*net.TCPConn, error) {
+func (f *fixture) connectEcho(context.Context, string) (Target, error) {
 	f.calls.Add(1)
 	listener := must(net.Listen("tcp", "127.0.0.1:0"))
 	defer listener.Close()

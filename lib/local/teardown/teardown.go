@@ -167,7 +167,8 @@ func sweep(paths host.Paths, rejoins bool) (kept string, err error) {
 		firewall.DeleteBalancerTables(context.Background())
 	}
 	for _, path := range []string{paths.PathTests, paths.EngineOpen, paths.Work, paths.Panics, paths.Traffic, paths.DiskUsage, filepath.Dir(paths.JobLease),
-		paths.AccountTools, paths.Reserve, paths.Witnessed, paths.StandbySeen, paths.Replica, paths.Received, host.StandbyOptions(paths.Root)} {
+		paths.AccountTools, paths.Reserve, paths.Witnessed, paths.StandbySeen, paths.Replica, paths.Received, paths.NodeMark,
+		host.StandbyOptions(paths.Root)} {
 		if err := os.RemoveAll(path); err != nil {
 			return "", err
 		}

@@ -26,7 +26,7 @@ func (m Manager) forwarded() []Cache {
 }
 
 // Connect implements channel.Connect. A node can reach only the ports in the manager's own settings.
-func (m Manager) Connect(ctx context.Context, target string) (*net.TCPConn, error) {
+func (m Manager) Connect(ctx context.Context, target string) (channel.Target, error) {
 	if m.Switching() {
 		return nil, channel.ErrTryAgain
 	}

@@ -122,6 +122,9 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	if refusal := e.refusal(ch, before, compared, "the change was taken back"); refusal != nil {
 		return op, e.takeBack(ctx, refusal)
 	}
+	if err := e.keepOnManager(ctx, ch, awaited); err != nil {
+		return op, e.undo(ctx, err)
+	}
 	op, err = e.Save(ctx, &ch.SiteChange)
 	if err != nil {
 		return op, e.undo(ctx, err)

@@ -189,25 +189,6 @@ func overview(root string, mostDirs int) (texts map[string]string, files []strin
 	return texts, files, err
 }
 
-// FindSQLite returns the paths of an SQLite database in WAL mode below root, and of one in any mode, or ""; see skim.
-func FindSQLite(root string) (wal, found string) {
-	_ = skim(root, quickDirs, func(dir *os.File, relDir string, entries []fs.DirEntry) {
-		for _, e := range entries {
-			if ext := path.Ext(e.Name()); e.Type().IsRegular() && (ext == ".db" || strings.HasPrefix(ext, ".sqlite")) {
-				f, _ := openIn(dir, e.Name(), unix.O_RDONLY) // On an error, the header stays empty.
-				var header [19]byte                          // The last byte is the write version, which is 2 for WAL.
-				_, _ = f.Read(header[:])
-				if f.Close(); string(header[:15]) == "SQLite format 3" {
-					if found = path.Join(root, relDir, e.Name()); header[18] == 2 {
-						wal = found
-					}
-				}
-			}
-		}
-	})
-	return wal, found
-}
-
 // skim visits at most mostDirs directories breadth first, with the first 1,000 names of each.
 func skim(root string, mostDirs int, visit func(dir *os.File, relDir string, entries []fs.DirEntry)) error {
 	const mostNames = 1000

@@ -106,7 +106,11 @@ func (c Cron) render(s Source) (string, error) {
 		fmt.Fprintf(&b, "%s=%s%s%s\n", name, quote, value, quote)
 	}
 	set("SHELL", c.Shell)
-	set(job.LeaseVar, c.Paths.JobLease)
+	lease := c.Paths.JobLease
+	if s.ManagerOnly {
+		lease = c.Paths.ManagerLease
+	}
+	set(job.LeaseVar, lease)
 	set(job.LogVar, s.Log(c.Paths.Root))
 	if s.Own {
 		set(markVar, s.ID())

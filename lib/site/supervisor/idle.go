@@ -58,6 +58,7 @@ func (s *Supervisor) Reclaim(ctx context.Context) error {
 			for r, bytes := range memory {
 				r.memory, r.measured = bytes, s.Now()
 			}
+			s.stopForwarded()
 			s.stopOutdated(watch)
 			s.stopIdle()
 			s.placeWorkers()

@@ -9,7 +9,6 @@ import (
 	"syscall"
 	"time"
 
-	"iwx/lib/site/job"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
@@ -38,7 +37,7 @@ func (s *Supervisor) replace(svc *service) {
 		s.end(svc, r)
 		svc.retryAt = time.Time{}
 		svc.backoff.Reset()
-	case svc.Own == nil || r == nil || s.closed:
+	case svc.Own == nil || r == nil || s.closed || s.RunsElsewhere(svc.site):
 		s.stop(svc)
 	case svc.Own.StopFirst || r.displaced:
 		s.end(svc, svc.previous)
@@ -106,12 +105,16 @@ func (s *Supervisor) countExit(name string) {
 	}
 }
 
-// placeWorkers runs the sites' workers while this server has the lease for cron jobs, which only one server has at a
+// placeWorkers runs the sites' workers while this server has the lease for their cron jobs, which only one server has at a
 // time. A copy starts only after its predecessor here has exited. The caller holds the lock.
 func (s *Supervisor) placeWorkers() {
 	wanted := map[string]bool{}
-	if !s.closed && s.census.withWorkers > 0 && job.ReadLease(s.JobLease).Until > 0 {
+	if !s.closed && s.census.withWorkers > 0 {
+		hasLease := map[bool]bool{false: s.HasLease(false), true: s.HasLease(true)}
 		for _, site := range s.sites {
+			if !hasLease[site.ManagerOnly] {
+				continue
+			}
 			for _, want := range site.Workers {
 				if wanted[want.Name] = true; s.workers[want.Name] == nil {
 					s.workers[want.Name] = newWorker()

@@ -83,6 +83,10 @@ func (s *Supervisor) wake(svc *service, broken bool) {
 		return
 	}
 	delete(s.due, svc)
+	if s.RunsElsewhere(svc.site) {
+		s.forward(svc)
+		return
+	}
 	s.running[svc] = true
 	s.start(svc)
 }

@@ -220,6 +220,7 @@ func (s *Supervisor) Control(ctx context.Context, ready func()) error {
 					s.schedule(svc)
 				}
 			}
+			s.stopForwarded()
 			s.placeWorkers()
 			if len(domains) == 1 && s.sites[domains[0]] != nil {
 				s.attend(s.sites[domains[0]])

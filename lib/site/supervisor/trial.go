@@ -337,7 +337,7 @@ func (s *Supervisor) scheduleUnrecorded() {
 
 // schedule has a web application that is not running start without waiting for a visitor. The caller holds the lock.
 func (s *Supervisor) schedule(svc *service) {
-	if !svc.isApplication() || svc.run != nil {
+	if !svc.isApplication() || svc.run != nil || s.RunsElsewhere(svc.site) {
 		return
 	}
 	s.stop(svc) // This ends the pause after a failure.

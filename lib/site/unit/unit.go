@@ -45,6 +45,8 @@ type Site struct {
 	Cache   int    `json:"cache,omitempty"`    // site.Settings.Cache; any change to the unit empties the site's cache
 	Purges  int    `json:"purges,omitempty"`   // site.Site.Purges
 
+	ManagerOnly bool `json:"manager_only,omitempty"` // site.Account.ManagerOnly
+
 	Revision int `json:"revision,omitempty"` // of its Apache's configuration
 
 	Exchanges int `json:"exchanges,omitempty"` // site.Site.Exchanges, if it has a web application
@@ -156,6 +158,7 @@ func (u Units) For(spec *site.Spec) (*Site, error) {
 	}
 	s := &Site{Domain: spec.Domain, Key: spec.Key(), User: spec.User, UID: spec.UID, Dir: filepath.Join("/", u.Root, spec.Dir), Limits: spec.InForce.OfProcesses()}
 	s.Docroot, s.MaxBody, s.MaxWait = spec.RelativeRoot(), spec.MaxBodyBytes(), spec.MaxWait()
+	s.ManagerOnly = spec.ManagerOnly
 	if spec.HasWebApplication() {
 		s.Exchanges, s.Names = spec.Exchanges, spec.Names()
 	}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"iwx/lib/site"
-	"iwx/lib/site/job"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/wait"
 )
@@ -41,11 +40,11 @@ func (u Units) tryWorkers(ctx context.Context, request WorkersRequest) (result W
 	if _, err := site.ParseDomain(request.Domain); err != nil {
 		return result, err
 	}
-	err = wait.Soon(ctx, every, func() (bool, error) { return job.ReadLease(u.JobLease).Until > 0, nil })
-	if err != nil {
-		return result, err
-	}
-	stored, err := u.Read(request.Domain)
+	var stored *Site
+	err = wait.Soon(ctx, every, func() (_ bool, err error) {
+		stored, err = u.Read(request.Domain)
+		return u.HasLease(stored != nil && stored.ManagerOnly), err
+	})
 	if err != nil {
 		return result, err
 	}

@@ -51,7 +51,9 @@ type Paths struct {
 	Reloads       string // 0700, socket of the daemon that reloads programs
 	ReloadLock    string // held while a program's configuration is changed, and while it reloads
 	JobLease      string // readable by all: until when this server may start jobs of sites
-	JobServer     string // on the manager: the server that runs them
+	ManagerLease  string // like JobLease, for the sites that run only on the manager
+	NodeMark      string // exists while this server must leave those sites to another
+	JobServer     string // on the manager: the server that has JobLease
 	Balance       string // 0700, sockets of iwx-lb daemon
 	PathTests     string // the results of the last test of the visitors' paths
 	EngineOpen    string // exists until an administrator chooses an engine or starts balancing
@@ -147,6 +149,8 @@ func pathsAt(root string) Paths {
 		Reloads:       at("run/iwx/reloads"),
 		ReloadLock:    at("run/iwx/reloads/lock"),
 		JobLease:      at("run/iwx-jobs/lease"),
+		ManagerLease:  at("run/iwx-jobs/manager"),
+		NodeMark:      at("var/lib/iwx/node"),
 		JobServer:     at("run/iwx-jobs/server"),
 		Balance:       at("run/iwx/lb"),
 		Addresses:     at("run/iwx/addresses.json"),

@@ -7,6 +7,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/ops/balancer/client"
+	"iwx/lib/sys/human"
 )
 
 type drainVerb struct {
@@ -26,11 +27,44 @@ func (v *drainVerb) Run(c *cli.Context, b *balancing) error {
 	if err := drain.Begin(c, b.Balancing); err != nil {
 		return err
 	}
+	if err := b.warnOfManagerSites(c, drain); err != nil {
+		return err
+	}
 	if v.Wait || v.Timeout > 0 {
 		return drain.Wait(c, b.Balancing, v.Timeout)
 	}
 	b.warnIdle(c)
 	return nil
+}
+
+// warnOfManagerSites names the sites that the manager keeps running although its web traffic is drained.
+func (b *balancing) warnOfManagerSites(c *cli.Context, drains client.Drains) error {
+	if !slices.ContainsFunc(drains, b.drainsManagersWeb) {
+		return nil
+	}
+	rows, err := b.Store.ManagerOnlySites(c)
+	if err != nil {
+		return err
+	}
+	var domains []string
+	for _, row := range rows {
+		if !row.Deleted && !row.Suspended {
+			domains = append(domains, row.Domain)
+		}
+	}
+	if domains != nil {
+		c.Warnf("%s keeps running the sites that have an SQLite database in WAL mode: %s", b.Identity.Name, human.JoinAtMost(domains, 20))
+	}
+	return nil
+}
+
+func (b *balancing) drainsManagersWeb(drain client.Drain) bool {
+	if drain.Node != b.Identity.Name {
+		return false
+	}
+	return len(drain.Services) == 0 || slices.ContainsFunc(b.Setup.Policies, func(p lb.Policy) bool {
+		return p.Check.Kind.Web() && slices.Contains(drain.Services, p.Name())
+	})
 }
 
 // drain returns the drains for the arguments. It fails for a service without a policy.

@@ -61,9 +61,9 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	jobServer := jobServerName(server, members)
 
 	var jobs []siteJob
+	lacksServer := false
 	listed := map[string]bool{} // the sites of a user share a crontab
 	for i := range rows {
 		for _, s := range crontab.Of(&rows[i].Site) {
@@ -78,6 +78,8 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 			if err != nil {
 				return err
 			}
+			jobServer := jobServerName(server, s.Site, members)
+			lacksServer = lacksServer || jobServer == ""
 			for _, j := range t.Jobs() {
 				one := siteJob{Job: j, site: s}
 				if f, err := weblog.OpenOwned(job.ResultFile(s.Log(server.Root), j.Name), s.UID); err == nil {
@@ -91,7 +93,7 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 			}
 		}
 	}
-	if len(jobs) > 0 && jobServer == "" && !server.WarnIfDown("no cron jobs will run") {
+	if lacksServer && !server.WarnIfDown("no cron jobs will run") {
 		c.Warnf("no server is currently running the cron jobs")
 		c.Hint("wait two minutes, and check that cron(8) is running: iwx-node exec -- pgrep -l cron")
 		c.Hint("if it is not installed: iwx-queue run --baseline -- " + host.FamilyOf("").Install(host.Cron))

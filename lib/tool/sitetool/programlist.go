@@ -11,9 +11,9 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
+	"iwx/lib/ops/sites/sitehost"
 	"iwx/lib/queue"
 	"iwx/lib/site"
-	"iwx/lib/site/job"
 	"iwx/lib/state"
 )
 
@@ -40,7 +40,6 @@ func (v *programListVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	holder := jobServerName(server, members)
 	var runs map[[2]string]programRuns
 	if slices.ContainsFunc(rows, func(row state.SiteRow) bool { return len(row.Programs) > 0 }) {
 		runs, err = askRuns(c, server, domain)
@@ -58,9 +57,13 @@ func (v *programListVerb) Run(c *cli.Context, server *local.Server) error {
 	for _, s := range rows {
 		for _, p := range s.Programs {
 			p.Directory = cmp.Or(p.Directory, s.RelativeRoot())
+			holder := jobServerName(server, &s.Site, members)
 			l := line{p, s.Domain, "worker", "enabled", holder, max(1, p.Copies), runs[[2]string{s.Domain, p.Name}]}
 			if p.Web {
 				l.kind, l.server, l.copies = "web", "all", nil
+			}
+			if p.Web && s.ManagerOnly {
+				l.server = server.Identity.Name
 			}
 			if p.Stopped || s.Deleted {
 				l.state, l.server = "stopped", ""
@@ -117,11 +120,11 @@ func askRuns(c *cli.Context, server *local.Server, domain string) (map[[2]string
 	return runs, err
 }
 
-// jobServerName returns the server that runs cron jobs and workers, or "" if none does.
-func jobServerName(server *local.Server, members []cluster.Node) string {
+// jobServerName returns the server that runs a site's cron jobs and workers, or "" if none does.
+func jobServerName(server *local.Server, s *site.Site, members []cluster.Node) string {
 	names := map[string]string{lb.ManagerID: server.Identity.Name}
 	for i := range members {
 		names[members[i].ID] = members[i].Name
 	}
-	return names[job.ReadLease(server.JobServer).Server]
+	return names[sitehost.JobServer(server, s)]
 }

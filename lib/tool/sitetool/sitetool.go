@@ -115,6 +115,7 @@ type grammar struct {
 	Cron     cronVerbs     `cmd:"" help:"Manage sites' cron jobs."`
 	Program  programVerbs  `cmd:"" help:"Manage sites' web applications and workers."`
 	Apply    applyVerb     `cmd:"" journal:"no" hidden:"" help:"Apply a site change on a node (internal)."`
+	Place    placeVerb     `cmd:"" hidden:"" help:"Run a user's sites only on the manager, or on all servers (internal)."`
 }
 
 // ProvideServer opens this server for verbs that take it, see cli.Tool.

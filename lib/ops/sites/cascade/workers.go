@@ -10,8 +10,8 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/channel"
 	"iwx/lib/local"
+	"iwx/lib/ops/sites/sitehost"
 	"iwx/lib/site"
-	"iwx/lib/site/job"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -27,7 +27,7 @@ func AwaitWorkers(ctx context.Context, server *local.Server, s *site.Site, name 
 			request.Names = append(request.Names, program.Name)
 		}
 	}
-	holder := job.ReadLease(server.JobServer).Server
+	holder := sitehost.JobServer(server, s)
 	if request.Names == nil || s.Suspended || holder == "" {
 		return nil
 	}

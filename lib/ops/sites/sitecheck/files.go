@@ -10,6 +10,7 @@ import (
 
 	"iwx/lib/condition"
 	"iwx/lib/ops/sites/sitehost"
+	"iwx/lib/ops/sites/walmode"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/site/locks"
@@ -47,17 +48,28 @@ func checkSharedFiles(root string, settings conf.Storage, s *site.Site) []condit
 
 // unsafeOnNFS returns warnings for what a site does that only works on a single server.
 func unsafeOnNFS(root string, s *site.Site, delegations bool) (list []condition.Condition) {
-	if wal, file := account.FindSQLite(filepath.Join("/", root, s.Dir)); wal == "" && file != "" && delegations {
-		list = append(list, siteWarning(s, "unsafe", fmt.Sprintf("%.200q is an SQLite database, which can lose writes with storage.delegations", file),
-			"use MariaDB, or turn that off: iwx-cluster-setup config set storage.delegations=false"))
-	} else if wal != "" {
-		list = append(list, sitehost.WALWarning(s, wal))
+	if !s.ManagerOnly {
+		list = unsafeDatabases(root, s, delegations)
 	}
 	if file, err := os.Readlink(root + locks.ReadOnlyRecord(s.UID)); err == nil && host.Within(file, s.Dir) {
 		list = append(list, siteWarning(s, "unsafe", fmt.Sprintf("PHP took LOCK_EX on %.200q without write access, which fails on nodes", file),
 			"have the application open it with mode c or r+, then: rm "+locks.ReadOnlyRecord(s.UID)))
 	}
 	return list
+}
+
+// unsafeDatabases returns a warning if a site that runs on several servers has an SQLite database that can lose writes.
+func unsafeDatabases(root string, s *site.Site, delegations bool) []condition.Condition {
+	wal, file := account.FindSQLite(filepath.Join("/", root, s.Dir))
+	if wal != "" {
+		return []condition.Condition{walmode.Warning(s, wal)}
+	}
+	if file == "" || !delegations {
+		return nil
+	}
+	detail := fmt.Sprintf("%.200q is an SQLite database, which can lose writes with storage.delegations", file)
+	hint := "use MariaDB, or turn that off: iwx-cluster-setup config set storage.delegations=false"
+	return []condition.Condition{siteWarning(s, "unsafe", detail, hint)}
 }
 
 // foreignHandler matches a directive that passes scripts to the PHP of another host.

@@ -35,4 +35,8 @@ func TestWebApplicationInWALMode(t *testing.T) {
 	if len(got) != 1 || !strings.Contains(got[0].Detail, "WAL mode") {
 		t.Errorf("got %v", got)
 	}
+	s.ManagerOnly = true
+	if got := checkSharedFiles("", conf.Storage{Server: "files.example"}, s); got != nil {
+		t.Errorf("only on the manager: got %v", got)
+	}
 }

@@ -12,10 +12,10 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/answers"
 	"iwx/lib/ops/sites/render"
+	"iwx/lib/ops/sites/sitehost"
 	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
-	"iwx/lib/site/job"
 	"iwx/lib/site/webconf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -137,7 +137,7 @@ func checkRules(ctx context.Context, server *local.Server, domain string) (list 
 
 // WorkersWait returns a message and a hint if a site has workers to run, and no server is in charge of them.
 func WorkersWait(server *local.Server, s *site.Spec) (why, hint string) {
-	if s.Deleted || s.Suspended || !slices.ContainsFunc(s.Programs, site.Program.IsActiveWorker) || job.ReadLease(server.JobServer).Until > 0 {
+	if s.Deleted || s.Suspended || !slices.ContainsFunc(s.Programs, site.Program.IsActiveWorker) || sitehost.JobServer(server, &s.Site) != "" {
 		return "", ""
 	}
 	return "no server is running the workers, which need the same server as the cron jobs",

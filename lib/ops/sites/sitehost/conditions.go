@@ -10,6 +10,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/sites/drift"
+	"iwx/lib/site"
 	"iwx/lib/site/crontab"
 	"iwx/lib/site/job"
 	"iwx/lib/site/unit"
@@ -17,6 +18,17 @@ import (
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
+
+// JobServer returns the ID of the server that runs a site's cron jobs and workers, or "" if none does.
+func JobServer(server *local.Server, s *site.Site) string {
+	if !s.ManagerOnly {
+		return job.ReadLease(server.JobServer).Server
+	}
+	if job.ReadLease(server.ManagerLease).Until > 0 {
+		return lb.ManagerID
+	}
+	return ""
+}
 
 // CronConditions warns if sites have cron jobs that no server runs. While the manager's cron(8) is running, a lease that
 // has expired is only moving, since the manager takes it when no node can. cron reads nothing below --root.

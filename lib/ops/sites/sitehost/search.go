@@ -11,7 +11,7 @@ import (
 // Searching the files of all sites takes too long for the status, so the manager's daemon does that now and then. The
 // status only looks again at the sites that it has found, so that a repair shows at once.
 
-// search returns what it finds for the chosen items of conditions. Each is a site's domain, or a directory on a share.
+// search returns what it finds for the chosen items of conditions. Each is a site's domain.
 type search func(ctx context.Context, server *local.Server, chosen func(item string) bool) ([]condition.Condition, error)
 
 // searchAll sets the results for all sites on the board. It is not a watcher, because the board would take a search of
@@ -25,13 +25,9 @@ func searchAll(ctx context.Context, server *local.Server, name string, find sear
 	return nil
 }
 
-// SearchAgain brings the results of FindWAL and FindIgnoredKeys among the manager's conditions up to date. After an error,
+// SearchAgain brings the results of FindIgnoredKeys among the manager's conditions up to date. After an error,
 // the earlier results stay.
 func SearchAgain(ctx context.Context, server *local.Server, list []condition.Condition) ([]condition.Condition, error) {
-	list, err := replaceFindings(ctx, server, list, stateWAL, inWALMode)
-	if err != nil {
-		return list, err
-	}
 	return replaceFindings(ctx, server, list, stateIgnoredKeys, withIgnoredKeys)
 }
 

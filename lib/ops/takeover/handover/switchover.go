@@ -31,6 +31,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/balancer"
+	"iwx/lib/ops/sites/walmode"
 	"iwx/lib/ops/users"
 	"iwx/lib/ops/users/crontabs"
 	"iwx/lib/sys/command"
@@ -190,10 +191,16 @@ func (r *Role) stopServing(ctx context.Context, to *cluster.Registration, file s
 	if err := crontabs.Hold(ctx, r.Server); err != nil {
 		return err
 	}
+	_ = daemon.Try(ctx, r.Log, "the switchover does not wait for a worker", func(ctx context.Context) error {
+		return walmode.StopWorkers(ctx, r.Server)
+	})
 	delayErr := r.drainVisitors(ctx)
 	if delayErr != nil {
 		r.Log.Warn("clients will be refused during the switchover", "error", delayErr)
 	}
+	_ = daemon.Try(ctx, r.Log, "the switchover does not wait for a site", func(ctx context.Context) error {
+		return walmode.StopServices(ctx, r.Server)
+	})
 	if err := r.stopOwnDovecot(ctx); err != nil {
 		return err
 	}
@@ -413,6 +420,9 @@ func (r *Role) Undo() {
 	r.Profiles.Withhold(nil)
 	r.allowWrites(ctx)
 	r.resumeCaches(ctx)
+	_ = daemon.Try(ctx, r.Log, "cannot run the manager's sites again", func(context.Context) error {
+		return walmode.RunHere(r.Server.Paths)
+	})
 	_ = daemon.Try(ctx, r.Log, "cannot start Dovecot again", r.resumeOwnDovecot)
 	_ = daemon.Try(ctx, r.Log, "cannot start the mail servers again", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, stopLimit/2) // the sites do not wait for it
