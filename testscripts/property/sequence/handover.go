@@ -71,9 +71,7 @@ func (w world) isNamedByClone(s fact, seen sighting) bool {
 func (r *run) clone() {
 	s := r.site()
 	r.users = nil // The original counts as another account.
-	copied := fact{r.newUser(), "sites", r.freeDomain(), ""}
-	r.allow(copied.user, func(seen sighting) bool { return r.now.isNamedByClone(s, seen) })
-	r.do("iwx-site clone %s %s --user %s", s.name, copied.name, copied.user)
+	copied := r.addCopy(s)
 	r.checkNewOwner(copied.user)
 	r.checkCopy(r.now, s, copied)
 	if r.roll("refresh", 3) == 0 {
@@ -87,9 +85,7 @@ func (r *run) clone() {
 // goLive changes a staging copy, puts it live, and refreshes it. The live account may change only in its content.
 func (r *run) goLive() {
 	s := r.site()
-	copied := fact{r.newUser(), "sites", r.freeDomain(), ""}
-	r.allow(copied.user, func(seen sighting) bool { return r.now.isNamedByClone(s, seen) })
-	r.do("iwx-site clone %s %s --user %s", s.name, copied.name, copied.user)
+	copied := r.addCopy(s)
 	r.write(copied.user)
 	before := r.now
 	r.do("iwx-site clone %s %s --replace --user %s", copied.name, s.name, s.user)

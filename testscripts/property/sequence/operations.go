@@ -34,7 +34,11 @@ func operations() []operation {
 		{"edit", 4, (*run).edit},
 		{"apply", 5, (*run).apply},
 		{"rename", 3, (*run).rename},
+		{"close", 2, func(r *run) { r.addClosedFile(r.site()) }},
 		{"clone", 3, (*run).clone},
+		{"hand-made", 1, (*run).useHandMade},
+		{"go-live-beside", 2, (*run).goLiveBeside},
+		{"go-live-closed", 1, (*run).goLiveClosed},
 		{"go-live", 2, (*run).goLive},
 		{"split", 2, (*run).split},
 		{"rollback-split", 3, (*run).rollBackSplit},
@@ -113,6 +117,7 @@ func (r *run) install(s fact) {
 	check(os.WriteFile(root+"/index.php", []byte(page), 0o644))
 	must(`cd %s; { echo '<?php'; grep -h ^define $(grep -l "'%s'" %s/home/database*.php) </dev/null; } >config.php
 		date +%%N >data.txt; chown --reference=. *.*`, root, name, home(s.user))
+	createLedger(root, r.word())
 	r.fill(s, name)
 	r.plant(s)
 }
@@ -136,6 +141,7 @@ func (r *run) write(user string) {
 	r.commands = append(r.commands, "# change the files and rows of "+user)
 	for _, s := range r.now.parts(user, "sites") {
 		check(os.WriteFile(r.now.root(s)+"/data.txt", []byte("text-"+r.word()+s.name[:1]), 0o644))
+		check(changeLedger(r.now.root(s), "UPDATE note SET text = 'note-"+r.word()+s.name[:1]+"'"))
 	}
 	sql(lists.Join(r.now.names(user, "databases"), "\n", func(name string) string {
 		return fmt.Sprintf("UPDATE %s.t SET v = '%s-%[1]s';", name, r.word())
@@ -210,6 +216,9 @@ func (r *run) apply() {
 	s, before := r.site(), r.now
 	ofSite, ofAccount := settings(inventory.Export)
 	key := r.pick(lists.Filter(slices.Concat(ofSite, ofAccount), func(key string) bool { return samples()[key] != "" })...)
+	if key == "closed" && len(r.now.closedPatterns(s)) > 0 { // The sample would open them.
+		panic(skip{})
+	}
 	part, text := accountOf(s.user), fmt.Sprintf("%q: %s", key, samples()[key])
 	if slices.Contains(ofSite, key) {
 		part, text = s, fmt.Sprintf(`"sites": [{"domain": %q, %s}]`, s.name, text)
@@ -277,7 +286,7 @@ func (r *run) suspend() {
 }
 
 func (r *run) takeSnapshot() {
-	r.prepare("iwx-backup create")
+	r.whileBooking(func() { r.prepare("iwx-backup create") })
 	r.look()
 	r.snapshot = maps.Clone(r.now)
 }

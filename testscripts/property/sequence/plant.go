@@ -47,7 +47,7 @@ func (r *run) plant(s fact) {
 		maps.Copy(description, r.accountSecrets(s.user, databases))
 		crontab += "@yearly echo " + r.newSecret(s.user, inCrontab) + "\n"
 	}
-	description["crontab"] = crontab + fmt.Sprintf("@yearly job-%s %s/data.txt\n", r.word(), r.now.root(s))
+	description["crontab"] = crontab + fmt.Sprintf("@yearly job-%s --file %s/data.txt\n", r.word(), r.now.root(s))
 	text, err := json.Marshal(description)
 	check(err)
 	check(os.WriteFile("secrets.json", text, 0o600))
@@ -83,7 +83,7 @@ func (r *run) siteSecrets(s fact, alias string) object {
 		"domain":      s.name,
 		"aliases":     append(r.now.list(s, "aliases"), alias),
 		"certificate": r.newCertificate(s),
-		"closed":      []string{"^/" + r.newSecret(s.user, inSettings)},
+		"closed":      append(r.now.closedPatterns(s), "^/"+r.newSecret(s.user, inSettings)),
 		"app_dirs":    []string{r.applicationDir()},
 		"own_crontab": "@yearly echo " + r.newSecret(s.user, inOwnCrontab) + "\n",
 		"programs":    []object{program},

@@ -4,6 +4,7 @@
 //   - other accounts are unchanged, and a new owner of a domain has nothing of the previous one;
 //   - an operation followed by its inverse gives the same description and data;
 //   - every active site serves a page that writes to its databases, and suspensions are in force;
+//   - each site's SQLite database is intact, and no site serves a directory that was closed where it came from;
 //   - whatever was lost was named by the command, and that includes each of the administrator's DNS records;
 //   - no customer has a secret of another, can read it or can log in with it, unless a command has named it. Each
 //     account has one in every place of places.go, and handover.go says what the commands name. That holds while each

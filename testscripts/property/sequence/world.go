@@ -136,7 +136,7 @@ func observe() world {
 	}
 	for _, s := range w.parts("", "sites") {
 		text, _ := os.ReadFile(w.root(s) + "/data.txt")
-		w.set(fact{s.user, s.kind, s.name, "data"}, string(text))
+		w.set(fact{s.user, s.kind, s.name, "data"}, string(text)+readLedger(w.root(s)))
 	}
 	for _, a := range w.parts("", "addresses") {
 		text, _ := os.ReadFile(os.Getenv("IWX_ROOT") + mailserver.Mailbox(a.name) + "/.dovecot.sieve")
@@ -260,6 +260,7 @@ func (r *run) visit() {
 			}
 		}
 		r.expect(fact{s.user, "databases", own, ""}, "state", state)
+		r.checkClosed(s)
 	}
 }
 
