@@ -18,6 +18,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/ops/setup"
+	"iwx/lib/ops/sites/walmode"
 	"iwx/lib/site/siteitem"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
@@ -40,6 +41,9 @@ const (
 func (p *promotion) serve() error {
 	balancing, err := p.Store.Balancing(p.Ctx)
 	if err != nil {
+		return err
+	}
+	if err := walmode.RunHere(p.Paths); err != nil {
 		return err
 	}
 	awaitFilter := p.filterLocks()

@@ -141,6 +141,11 @@ func (p *promotion) copyMost() error {
 
 // stopManager asks the manager to stop serving, and unpacks its last backup.
 func (p *promotion) stopManager() error {
+	stopForwarding, err := p.forwardRequests()
+	if err != nil {
+		return err
+	}
+	defer stopForwarding()
 	at, err := p.Shelf().AwaitFreeName(p.Ctx, p.Now())
 	if err != nil {
 		return err

@@ -29,7 +29,7 @@ func (s *Supervisor) forward(svc *service) {
 		}
 		go panics.Catch(func() error {
 			defer request.Close()
-			return wait.Retry(context.Background(), forwardWait, wait.Every(250*time.Millisecond), func(ctx context.Context) error {
+			return wait.Retry(context.Background(), forwardWait, wait.Every(100*time.Millisecond), func(ctx context.Context) error {
 				return s.SendRequest(ctx, request.(*net.UnixConn), target)
 			})
 		})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"strings"
@@ -78,20 +79,27 @@ func (u Units) DialTarget(ctx context.Context, target string) (*net.UnixConn, er
 	return nil, fmt.Errorf("site %s has no %.20q service", domain, kind)
 }
 
-// SendRequest hands a copy of a web server's connection to this node's iwx-queued, with its target.
+// SendRequest hands a copy of a web server's connection to this node's iwx-queued, with its target. After an error,
+// nothing has been read from the connection.
 func (u Units) SendRequest(ctx context.Context, request syscall.Conn, target string) error {
 	conn, err := sockets.DialUnix(ctx, u.Run, ForwardSocket)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	return sockets.Control(request, func(fd int) error {
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	err = sockets.Control(request, func(fd int) error {
 		_, _, err := conn.WriteMsgUnix([]byte(target), unix.UnixRights(fd), nil)
 		return err
 	})
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(io.Discard, conn) // A daemon that exits without having read the message resets the connection.
+	return err
 }
 
-// ReceiveRequest returns what SendRequest has sent over a connection to ForwardSocket.
+// ReceiveRequest returns what SendRequest has sent over a connection to ForwardSocket. The caller then closes that.
 func ReceiveRequest(conn *net.UnixConn) (request *net.UnixConn, target string, err error) {
 	const longestTarget = 512
 	text, control := make([]byte, longestTarget), make([]byte, unix.CmsgSpace(4))

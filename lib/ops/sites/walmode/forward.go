@@ -17,6 +17,7 @@ import (
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/sockets"
+	"iwx/lib/sys/wait"
 )
 
 // Connect implements channel.Connect on the manager below root, for the targets of unit.Service.Target.
@@ -35,7 +36,10 @@ func Connect(ctx context.Context, root, target string) (channel.Target, error) {
 // mostConnections limits the open connections of one site on one node, so that it cannot use up the tunnel.
 const mostConnections = channel.TunnelCalls / 4
 
-// Forwarder is the part of a node's daemon that passes requests to the manager.
+// drainLimit is how long open connections may continue after the Forwarder was told to stop.
+const drainLimit = 2 * time.Second
+
+// Forwarder passes a node's requests to the manager. It runs in the node's daemon, and in a switchover stands in for that.
 type Forwarder struct {
 	Paths  host.Paths
 	Log    *slog.Logger
@@ -58,17 +62,23 @@ func (f *Forwarder) serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	draining, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stop()
+	var pending atomic.Int64
 	for conn := range sockets.Accepted(ctx, listener) {
+		pending.Add(1)
 		go panics.Try(f.Log, "forward a request to the manager", func() error {
+			defer pending.Add(-1)
 			request, target, err := unit.ReceiveRequest(conn.(*net.UnixConn))
 			conn.Close()
 			if err == nil {
-				err = f.forward(ctx, request, target)
+				err = f.forward(draining, request, target)
 			}
 			f.note(target, err)
 			return nil
 		})
 	}
+	_ = wait.Poll(draining, drainLimit, 10*time.Millisecond, func() (bool, error) { return pending.Load() == 0, nil }) // The rest are cut.
 	return nil
 }
 
