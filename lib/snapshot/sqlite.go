@@ -213,7 +213,7 @@ func (c *copier) copy(ctx context.Context, d *SQLiteDatabase, last sqliteRecord,
 	if err != nil {
 		return record, err
 	}
-	if err := sqlitecopy.Check(ctx, c.scratch, false); errors.Is(err, sqlitecopy.ErrDamaged) {
+	if err := sqlitecopy.Check(ctx, c.scratch); errors.Is(err, sqlitecopy.ErrDamaged) {
 		record.Damage = err.Error()
 	} else if err != nil {
 		return record, err

@@ -22,9 +22,8 @@ const (
 
 // job is the input of a helper process.
 type job struct {
-	File   []byte // JSON would change a string that is not UTF-8.
-	As     identity
-	Checks []string // pragmas, of which the first that SQLite can run counts
+	File []byte // JSON would change a string that is not UTF-8.
+	As   identity
 
 	IsWAL    bool
 	IsClosed bool  // Take no locks, since the caller notices changes.

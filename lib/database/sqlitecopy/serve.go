@@ -172,18 +172,15 @@ func (j job) check(ctx context.Context) error {
 	if _, err := conn.ExecContext(ctx, "PRAGMA ignore_check_constraints = ON; PRAGMA temp_store = MEMORY"); err != nil {
 		return err
 	}
-	for _, pragma := range j.Checks {
-		var result string
-		err := conn.QueryRowContext(ctx, "PRAGMA "+pragma+"(1)").Scan(&result)
-		switch {
-		case codeOf(err) == sqlite3.SQLITE_ERROR, strings.HasPrefix(result, "unable to validate"):
-			continue // It needs a function, collation or tokenizer of its application.
-		case err != nil:
-			return err
-		case result != "ok":
-			return damage(strings.TrimPrefix(result, "*** in database main ***\n"))
-		}
-		return nil
+	var result string
+	err = conn.QueryRowContext(ctx, "PRAGMA quick_check(1)").Scan(&result)
+	switch {
+	case codeOf(err) == sqlite3.SQLITE_ERROR, strings.HasPrefix(result, "unable to validate"):
+		return nil // It needs a function, collation or tokenizer of its application.
+	case err != nil:
+		return err
+	case result != "ok":
+		return damage(strings.TrimPrefix(result, "*** in database main ***\n"))
 	}
 	return nil
 }

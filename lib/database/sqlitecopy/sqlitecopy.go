@@ -160,16 +160,12 @@ func room(dir string) (int64, error) {
 	return int64(disk.Free) - int64(reserve), err
 }
 
-// Check reads a copy that nothing else uses, and returns an error that wraps ErrDamaged if it is not intact. With
-// thorough, it also compares the indexes with the tables, which takes longer.
-func Check(ctx context.Context, file string, thorough bool) error {
+// Check reads all pages of a copy that nothing else uses, and returns an error that wraps ErrDamaged if it is not intact.
+// It does not compare the indexes with the tables: an application may have built them with its own lower() or NOCASE.
+func Check(ctx context.Context, file string) error {
 	info, err := os.Stat(file)
 	if err != nil {
 		return err
 	}
-	j := job{File: []byte(file), Checks: []string{"quick_check"}}
-	if thorough {
-		j.Checks = []string{"integrity_check", "quick_check"}
-	}
-	return j.run(ctx, VerbCheck, info.Size())
+	return job{File: []byte(file)}.run(ctx, VerbCheck, info.Size())
 }

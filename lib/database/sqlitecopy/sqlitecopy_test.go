@@ -84,7 +84,7 @@ func (f fixture) exec(t *testing.T, statements string) {
 func (f fixture) copies(t *testing.T, want string) {
 	t.Helper()
 	must(t, f.Copy(t.Context(), f.to))
-	must(t, Check(t.Context(), f.to, true))
+	must(t, Check(t.Context(), f.to))
 	db := connect(t, f.to)
 	defer db.Close()
 	var got string
@@ -140,7 +140,7 @@ func TestBadInput(t *testing.T) {
 	clear(intact[4096:8192])
 	must(t, os.WriteFile(f.file, intact, 0o600))
 	must(t, f.Copy(t.Context(), f.to))
-	if err := Check(t.Context(), f.to, false); !errors.Is(err, ErrDamaged) {
+	if err := Check(t.Context(), f.to); !errors.Is(err, ErrDamaged) {
 		t.Errorf("a lost page: %v", err)
 	}
 	must(t, os.Symlink(f.to, f.file+"-wal"))
@@ -157,7 +157,15 @@ func TestUnknownCollationIsNoDamage(t *testing.T) {
 	_ = sqlite.RegisterCollationUtf8("own", strings.Compare) // It fails if the test is repeated. The helper process lacks it.
 	f := newFixture(t, rows+"CREATE INDEX i ON t (x COLLATE own)")
 	must(t, f.Copy(t.Context(), f.to))
-	must(t, Check(t.Context(), f.to, true))
+	must(t, Check(t.Context(), f.to))
+}
+
+// TestOwnFunctionIsNoDamage has an index whose entries SQLite's own lower() would not produce.
+func TestOwnFunctionIsNoDamage(t *testing.T) {
+	f := newFixture(t, rows+`INSERT INTO t (x) VALUES ('Abc'); CREATE INDEX i ON t (upper(x));
+		PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = replace(sql, 'upper', 'lower')`)
+	must(t, f.Copy(t.Context(), f.to))
+	must(t, Check(t.Context(), f.to))
 }
 
 func TestNeverReadsAsRoot(t *testing.T) {

@@ -55,7 +55,7 @@ func (v *verifier) checkSQLite() error {
 			name := sqliteOf(c.Path)
 			v.checked++
 			wait.Report(v.ctx, "%d of %d", v.checked, total)
-			if err := sqlitecopy.Check(v.ctx, file, true); err != nil && v.ctx.Err() == nil {
+			if err := sqlitecopy.Check(v.ctx, file); err != nil && v.ctx.Err() == nil {
 				v.problem(partOf(name), fault.Hint(fault.Errorf("the copy of SQLite database %s failed its check: %w", name, err),
 					"repair the database, or restore it from an older snapshot; then run: iwx-backup create; iwx-backup verify"))
 			}
