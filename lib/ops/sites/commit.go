@@ -122,7 +122,7 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	if refusal := e.refusal(ch, before, compared, "the change was taken back"); refusal != nil {
 		return op, e.takeBack(ctx, refusal)
 	}
-	if err := e.keepOnManager(ctx, ch, awaited); err != nil {
+	if err := e.keepOnManager(ctx, ch, before, awaited); err != nil {
 		return op, e.undo(ctx, err)
 	}
 	op, err = e.Save(ctx, &ch.SiteChange)

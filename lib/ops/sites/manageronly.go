@@ -2,9 +2,11 @@ package sites
 
 import (
 	"context"
+	"reflect"
 
 	"iwx/lib/ops/sites/walmode"
 	"iwx/lib/site"
+	"iwx/lib/state"
 )
 
 // SetManagerOnly changes site.Account.ManagerOnly for the sites of a user, and nothing else. Repeating it is safe.
@@ -27,13 +29,13 @@ func (e *Editor) SetManagerOnly(ctx context.Context, uid uint32, managerOnly boo
 	return err
 }
 
-// keepOnManager sets ManagerOnly for the sites of a change that have programs and a database in WAL mode, once their files are
-// in place. The manager's daemon would do that a moment later, but the nodes start programs without waiting for a visitor.
-func (e *Editor) keepOnManager(ctx context.Context, ch *Change, awaited bool) (err error) {
+// keepOnManager sets ManagerOnly for the sites of a change that get programs and have a database in WAL mode, once their files
+// are in place. The manager's daemon would do that a moment later, but the nodes start programs without waiting for a visitor.
+func (e *Editor) keepOnManager(ctx context.Context, ch *Change, before map[string]*state.SiteRow, awaited bool) (err error) {
 	var marked []site.Spec
 	for i := range ch.Specs {
 		spec := &ch.Specs[i]
-		if ch.Routine || spec.ManagerOnly || spec.Deleted || len(spec.Programs) == 0 {
+		if spec.ManagerOnly || !ch.startsPrograms(spec, before[spec.Domain]) {
 			continue
 		}
 		if spec.ManagerOnly, err = walmode.Applies(ctx, e.Server, &spec.Site); err != nil {
@@ -51,4 +53,16 @@ func (e *Editor) keepOnManager(ctx context.Context, ch *Change, awaited bool) (e
 	}
 	ch.Drafts, err = e.drafts(ctx, site.Order{Specs: ch.Specs, WaitForReload: awaited}, Baseline())
 	return err
+}
+
+// startsPrograms reports whether a change starts programs of a site that have not run with its files yet. former is nil for
+// a new site.
+func (ch *Change) startsPrograms(spec *site.Spec, former *state.SiteRow) bool {
+	if spec.Deleted || spec.Suspended || len(spec.Programs) == 0 {
+		return false
+	}
+	if former == nil || former.Suspended || ch.Content != nil || spec.Exchanges != former.Exchanges {
+		return true
+	}
+	return !reflect.DeepEqual(spec.Programs, former.Programs)
 }

@@ -15,7 +15,6 @@ import (
 	"iwx/lib/condition"
 	"iwx/lib/local"
 	"iwx/lib/site"
-	"iwx/lib/site/account"
 	"iwx/lib/site/crontab"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/unit"
@@ -147,10 +146,9 @@ func countMoved(rows []state.SiteRow) (n int) {
 	return n
 }
 
-// Applies reports whether a quick search shows that the Watcher would move a site's account to the manager.
+// Applies reports whether the Watcher would move a site's account to the manager. It searches all of its files.
 func Applies(ctx context.Context, server *local.Server, s *site.Site) (bool, error) {
-	p := placeOf(server.Root, s)
-	if file, _ := account.FindSQLite(p.dir); !p.uses(file) {
+	if searchAccount(ctx, placeOf(server.Root, s)) == "" {
 		return false, nil
 	}
 	nodes, err := server.Store.Members(ctx)
