@@ -155,6 +155,7 @@ func (h Homes) Exchange(s *site.Site, aside string, names []string) error {
 		return err
 	}
 	defer dir.Close()
+	defer holdDatabases(dir, names, s.UID)()
 	isDatabase := map[string]bool{}
 	for _, name := range names {
 		isDatabase[name] = isSQLite(dir, name) || isSQLite(dir, path.Join(aside, name))
