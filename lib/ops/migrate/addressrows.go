@@ -23,7 +23,10 @@ import (
 // This file keeps the address that WordPress has in its database, when a clone replaces the rows of a site, and
 // finds the paths in that address for a new copy.
 
-// addressRows has the rows home and siteurl of each table of options, in hexadecimal.
+// indexingRow says whether WordPress lets search engines index the site. It belongs to the address, not to the content.
+const indexingRow = "blog_public"
+
+// addressRows has the rows home and siteurl, and the indexingRow, of each table of options, in hexadecimal.
 type addressRows map[string]map[string]string
 
 // optionTables returns WordPress's tables of options in a database. It leaves out views, since reading one would run the
@@ -45,7 +48,7 @@ func readAddressRows(ctx context.Context, s *database.Server, name string) (addr
 	found := addressRows{}
 	for _, table := range tables {
 		rows, err := s.Query(ctx, "SELECT option_name, HEX(CONVERT(option_value USING utf8mb4)) FROM "+database.QuoteName(name)+"."+database.QuoteName(table)+
-			" WHERE option_name IN ('home', 'siteurl') AND option_value IS NOT NULL")
+			" WHERE option_name IN ('home', 'siteurl', '"+indexingRow+"') AND option_value IS NOT NULL")
 		if err != nil {
 			return nil, err
 		}
@@ -86,9 +89,13 @@ func (r *run) keepAddressRows(source *Export, t *target) (all bool, err error) {
 		for table := range theirs {
 			rows := own.counterpart(table, theirs)
 			if leadsTo(rows, r.original) { // A copy has the rows of its original, and its address in its files.
-				rows = nil
+				rows = maps.Clone(rows)
+				delete(rows, "home")
+				delete(rows, "siteurl")
 			}
-			some, all = true, all && len(rows) == 2
+			_, hasHome := rows["home"]
+			_, hasFiles := rows["siteurl"]
+			some, all = true, all && hasHome && hasFiles
 			for option, value := range rows {
 				updates += fmt.Sprintf("UPDATE %s SET option_value = _utf8mb4 x'%s' WHERE option_name = %s;\n", database.QuoteName(table), value, database.QuoteText(option))
 			}
