@@ -318,8 +318,9 @@ func (h Homes) Remove(_ context.Context, s *site.Site) error {
 			return err
 		}
 	}
-	for range maxTries { // a process that is in it already can still create files
-		if err = parent.RemoveAll(name); !errors.Is(err, unix.ENOTEMPTY) {
+	for range maxTries { // a process that is in it already can still create files, or swap a file and a directory
+		err = parent.RemoveAll(name)
+		if !errors.Is(err, unix.ENOTEMPTY) && !errors.Is(err, unix.ENOTDIR) && !errors.Is(err, unix.EISDIR) {
 			break
 		}
 	}
